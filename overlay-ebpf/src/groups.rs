@@ -67,24 +67,12 @@ pub(crate) fn asked(result: Result<Verdict, DropReason>) -> Result<Verdict, Drop
     })
 }
 
-/// The reason that a step says; there are these.
+/// The reason that a step says.
 #[inline(always)]
 const fn reason_of(outcome: i64) -> DropReason {
-    const NO_LISTENER: i64 = DropReason::NoListener as i64;
-    const TOO_MANY_COPIES: i64 = DropReason::TooManyCopies as i64;
-    const UNHEARD: i64 = DropReason::Unheard as i64;
-    const MALFORMED: i64 = DropReason::Malformed as i64;
-    const SPOOFED_MAC: i64 = DropReason::SpoofedMac as i64;
-    const ROGUE_RA: i64 = DropReason::RogueRa as i64;
-    const ROGUE_DHCP: i64 = DropReason::RogueDhcp as i64;
-    match outcome {
-        NO_LISTENER => DropReason::NoListener,
-        TOO_MANY_COPIES => DropReason::TooManyCopies,
-        UNHEARD => DropReason::Unheard,
-        MALFORMED => DropReason::Malformed,
-        SPOOFED_MAC => DropReason::SpoofedMac,
-        ROGUE_RA => DropReason::RogueRa,
-        ROGUE_DHCP => DropReason::RogueDhcp,
-        _ => DropReason::Bum,
-    }
+    use DropReason::{Bum, Malformed, NoListener, RogueDhcp, RogueRa, SpoofedMac, TooManyCopies, Unheard};
+    DropReason::said(
+        outcome,
+        [Bum, NoListener, TooManyCopies, Unheard, Malformed, SpoofedMac, RogueRa, RogueDhcp],
+    )
 }

@@ -85,6 +85,12 @@ impl<'a> Network<'a> {
     pub(crate) const fn of(port: &'a Port) -> Self {
         Self { vni: port.vni(), slice: &port.slice }
     }
+
+    /// The network that a route leads to.
+    #[inline(always)]
+    pub(crate) const fn behind(route: &'a Route) -> Self {
+        Self { vni: route.vni, slice: &route.slice }
+    }
 }
 
 /// Where the endpoint with this MAC address is.
@@ -139,6 +145,19 @@ pub(crate) fn neigh(network: Network<'_>, ip: Ip16) -> Result<Found, DropReason>
     // SAFETY: as in `port`.
     let neigh = unsafe { NEIGH.get(NeighKey::new(network.vni, ip)) };
     neigh.map(|neigh| Found(neigh.mac)).ok_or(DropReason::UnknownNeigh)
+}
+
+/// The endpoint with this address: its MAC address as `MacAddr::word`, and where it is. One look-up finds most.
+#[inline(always)]
+pub(crate) fn station(network: Network<'_>, ip: Ip16) -> Option<(u64, Fdb)> {
+    if let Some(mac) = MacAddr::of_ipv4(ip)
+        && let Some(fdb) = network.slice.slot(mac).and_then(slot_of)
+        && fdb.flags() & Fdb::HAS_IPV4 != 0
+    {
+        return Some((mac.word(), fdb));
+    }
+    let mac = neigh(network, ip).ok()?.0.word();
+    Some((mac, fdb_of_word(network, mac).ok()?))
 }
 
 /// The way to a VTEP, by its place.

@@ -145,7 +145,7 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
                 return Ok(told(DropReason::NotRouted, icmp::Error::NoRoute));
             };
             (vni, gateway) = (route.vni, route.gateway);
-            network = maps::network(vni)?;
+            network = Network::behind(route);
             match maps::neigh(network, to) {
                 _ if route.next.is_unicast() => route.next,
                 Ok(found) => found.0,

@@ -3,12 +3,15 @@
 //! It leaves a packet as it is where anything about it takes a closer look, and changes it only once nothing can fail.
 
 use aya_ebpf::{bindings::__sk_buff, programs::TcContext};
-use overlay_common::map::{Fdb, Net};
+use overlay_common::{
+    MacAddr,
+    map::{Fdb, Net},
+};
 
 use super::steps::{self, Addressed, Room};
 use crate::{
     inner::Flow,
-    maps,
+    maps::{self, Network},
     packet::{Family, Packet},
     service,
 };
@@ -63,15 +66,13 @@ fn find(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, given: u64) ->
     if route.next.is_unicast() {
         return None;
     }
-    let network = maps::network(route.vni).ok()?;
-    let mac = maps::neigh(network, to).ok()?.0;
-    let fdb = maps::fdb(network, mac).ok()?;
-    let special = if fdb.delivery() == Fdb::PEER { Fdb::HOST | Fdb::PUBLISHED } else { Fdb::ENCRYPTED };
+    let (mac, fdb) = maps::station(Network::behind(route), to)?;
     let is_peer = fdb.delivery() == Fdb::PEER;
+    let special = if is_peer { Fdb::HOST | Fdb::PUBLISHED } else { Fdb::ENCRYPTED };
     if fdb.flags() & special != 0 || is_peer && (given & LOCAL == 0 || service::may_translate(fdb)) {
         return None;
     }
     let Ok(Room::Enough) = steps::room(&pkt, route.vni, fdb, &flow(family)) else { return None };
-    steps::send_on(pkt, family, &route.gateway, &mac).ok()?;
+    steps::send_on(pkt, family, &route.gateway, &MacAddr::of_word(mac)).ok()?;
     Some(u64::from(is_peer) << PEER | u64::from(route.vni) << VNI | u64::from(fdb.to()))
 }

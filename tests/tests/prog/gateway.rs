@@ -11,7 +11,7 @@ use etherparse::{
 };
 use overlay_common::{
     Counter, DropReason, MacAddr,
-    map::{Fdb, Neigh, NeighKey, Net, Route, RouteKey},
+    map::{Fdb, Neigh, NeighKey, Net, Route, RouteKey, Slice},
 };
 use overlay_tests::{
     frames::{eth, fragment_offset, icmpv6, not_ip, read, udp, v4, v4_with, v6, v6_with},
@@ -48,10 +48,14 @@ fn kernel() -> Kernel {
     let subnets: [(IpAddr, u8); 2] =
         [([10, 2, 0, 0].into(), 24), ("fd00:2::".parse().expect("a subnet"), 64)];
     for (ip, len) in subnets {
-        let key = Key::new(RouteKey::prefix(ip, len), RouteKey::new(VNI, ip.into()));
+        let key = Key::new(RouteKey::prefix(len), RouteKey::new(VNI, ip.into()));
         kernel
             .routes
-            .insert(&key, Route { vni: OTHER_VNI, gateway: OTHER_GATEWAY.mac, next: MacAddr::ZERO }, 0)
+            .insert(
+                &key,
+                Route { vni: OTHER_VNI, gateway: OTHER_GATEWAY.mac, next: MacAddr::ZERO, slice: Slice::NONE },
+                0,
+            )
             .expect("ROUTES");
     }
     kernel
@@ -187,4 +191,15 @@ fn an_error_is_answered_by_none_and_what_is_not_ip_has_no_way() {
     let packet = v4(OWN.v4, station(3, 3).v4, IpNumber::ICMP, &unreachable);
     kernel.refuses(&eth(GATEWAY.mac, OWN.mac, 0x0800, &packet), DropReason::NotRouted);
     kernel.refuses(&not_ip(&OWN, &GATEWAY), DropReason::ForGateway);
+}
+
+#[test]
+fn a_default_route_leads_packets_of_its_own_family_only() {
+    let mut kernel = kernel();
+    let key = Key::new(RouteKey::prefix(0), RouteKey::new(VNI, IpAddr::from(Ipv6Addr::UNSPECIFIED).into()));
+    let out = Route { vni: VNI, gateway: GATEWAY.mac, next: REMOTE.mac, slice: Slice::NONE };
+    kernel.routes.insert(&key, out, 0).expect("ROUTES");
+    let [four, six] = datagrams(&station(3, 3), 64, 200).map(|frame| kernel.run(Hook::FromContainer, &frame));
+    assert_eq!(read(&six.frame).inner[..6], REMOTE.mac.octets());
+    assert_eq!(told(&four, DropReason::NotRouted).0, [3, 0]);
 }

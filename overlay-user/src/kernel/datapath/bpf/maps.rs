@@ -122,7 +122,15 @@ impl Maps {
     /// Carries out a step that changes an entry; the others are no business of maps.
     pub(super) fn apply(&mut self, op: &Op) -> Result<(), DatapathError> {
         let result = self.carry_out(op);
-        let refers = matches!(op, Op::SetPort(..) | Op::DelPort(_) | Op::AddMember(..) | Op::DelMember(..));
+        let refers = matches!(
+            op,
+            Op::SetPort(..)
+                | Op::DelPort(_)
+                | Op::AddMember(..)
+                | Op::DelMember(..)
+                | Op::SetRoute(..)
+                | Op::DelRoute(..)
+        );
         if refers && result.is_err() {
             self.slices.keep();
         }

@@ -31,7 +31,7 @@ impl Maps {
         let mut routes = BTreeMap::new();
         for entry in &self.routes {
             let (key, value) = entry.map_err(on_map(NAME))?;
-            match back(&key, value) {
+            match self.route_back(&key, value) {
                 Some((from, route)) => _ = routes.insert(from, route),
                 None => unreadable.push(Unreadable::Route { prefix: key.prefix_len(), key: key.data() }),
             }
@@ -40,18 +40,34 @@ impl Maps {
     }
 
     pub(super) fn set_route(&mut self, vni: Vni, subnet: IpNet, route: Route) -> Result<(), DatapathError> {
-        self.routes.insert(&key(vni, subnet), value(route), 0).map_err(full_or_failed(NAME))
+        let value = self.value(route)?;
+        self.routes.insert(&key(vni, subnet), value, 0).map_err(full_or_failed(NAME))
+    }
+
+    fn value(&self, Route { vni, gateway, next }: Route) -> Result<map::Route, DatapathError> {
+        let (next, slice) = (next.unwrap_or(MacAddr::ZERO), self.net(vni)?.slice);
+        Ok(map::Route { vni: vni.get(), gateway, next, slice })
+    }
+
+    /// What an entry says, if an agent would write it so.
+    fn route_back(&self, key: &Key<RouteKey>, value: map::Route) -> Option<((Vni, IpNet), Route)> {
+        back(key, value).filter(|(_, route)| self.value(*route).is_ok_and(|again| again == value))
     }
 
     pub(super) fn delete_route(&mut self, vni: Vni, subnet: IpNet) -> Result<(), DatapathError> {
         absent_is_done(NAME, self.routes.remove(&key(vni, subnet)))
     }
 
-    /// Removes an entry that no agent can have written, and names it.
+    /// Removes an entry that no agent can have written, and names it. One that was repaired meanwhile stays.
     pub(super) fn remove_route(
         &mut self,
         key: &Key<RouteKey>,
     ) -> Result<Option<(&'static str, String)>, DatapathError> {
+        let mut unreadable = Vec::new();
+        self.read_routes(&mut unreadable)?;
+        if !unreadable.contains(&Unreadable::Route { prefix: key.prefix_len(), key: key.data() }) {
+            return Ok(None);
+        }
         absent_is_done(NAME, self.routes.remove(key))?;
         let (vni, ip, len) = key.data().parts(key.prefix_len());
         Ok(Some(("routes", format!("VNI {vni} {ip}/{len}"))))
@@ -60,14 +76,10 @@ impl Maps {
 
 fn key(vni: Vni, subnet: IpNet) -> Key<RouteKey> {
     let ip = subnet.network();
-    Key::new(RouteKey::prefix(ip, subnet.prefix_len()), RouteKey::new(vni.get(), ip.into()))
+    Key::new(RouteKey::prefix(subnet.prefix_len()), RouteKey::new(vni.get(), ip.into()))
 }
 
-fn value(route: Route) -> map::Route {
-    map::Route { vni: route.vni.get(), gateway: route.gateway, next: route.next.unwrap_or(MacAddr::ZERO) }
-}
-
-/// What an entry says; none where it is not what an agent writes.
+/// What an entry says; none where its key is not what an agent writes.
 fn back(found: &Key<RouteKey>, stored: map::Route) -> Option<((Vni, IpNet), Route)> {
     let (vni, ip, len) = found.data().parts(found.prefix_len());
     let from = (Vni::new(vni).ok()?, IpNet::new(ip, len).ok()?);
@@ -75,5 +87,5 @@ fn back(found: &Key<RouteKey>, stored: map::Route) -> Option<((Vni, IpNet), Rout
     let route = Route { vni: Vni::new(stored.vni).ok()?, gateway: stored.gateway, next };
     let again = key(from.0, from.1);
     let is_own = again.prefix_len() == found.prefix_len() && again.data() == found.data();
-    (is_own && value(route) == stored).then_some((from, route))
+    is_own.then_some((from, route))
 }
