@@ -17,7 +17,7 @@ pub use self::{
         copying_vtep, pace,
     },
     net::Net,
-    route::{MAX_ROUTES, Route, RouteKey},
+    route::{MAX_ROUTES, Route, RouteKey, block_mac},
     service::{MAX_TASKS, MAX_VIPS, TakenKey, Task, TaskKey, Vip, VipKey},
 };
 use crate::{Ip16, MacAddr, Vni};
@@ -29,7 +29,7 @@ pub const MAX_MEMBERS: u32 = 1 << 18;
 /// Networks at most.
 pub const MAX_NETS: u32 = 1 << 16;
 /// Nodes at most; the size of `VTEPS`.
-pub const MAX_VTEPS: u32 = 4096;
+pub const MAX_VTEPS: u32 = 8192;
 /// Local ports at most.
 pub const MAX_PORTS: u32 = 4096;
 /// MAC addresses that a port may send from.
@@ -228,6 +228,12 @@ impl Port {
     #[inline(always)]
     pub fn is_first(&self, place: usize, ip: Ip16) -> bool {
         ip != Ip16::ZERO && ip == self.prefixes[place].addr
+    }
+
+    /// Whether an address is its endpoint's first or second: its own of either family.
+    #[inline(always)]
+    pub fn is_own(&self, ip: Ip16) -> bool {
+        self.is_first(0, ip) || self.is_first(1, ip)
     }
 
     /// The MAC addresses and prefixes in use.

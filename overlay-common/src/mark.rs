@@ -7,8 +7,9 @@
 
 use crate::map::MAX_VTEPS;
 
-/// Bits that hold the place of the frame's VTEP in `VTEPS`.
-const PLACE: u32 = MAX_VTEPS - 1;
+/// Bits that hold the place of the frame's VTEP in `VTEPS`. The highest stands apart, so that programs with 4096 places
+/// and with 8192 understand each other while they are swapped.
+const PLACE: u32 = 0x1_0fff;
 /// The other bits of the mark, "ov" and a 6: no bit pattern that a common tool uses (Kubernetes: 0x4000, 0x8000;
 /// Docker: small numbers; Cilium: 0x0d00 to 0x0f00).
 pub const UNDERLAY_MARK: u32 = 0x6f76_6000;
@@ -41,7 +42,17 @@ const _: () = assert!(PUBLISHED & !PLACE != UNDERLAY_MARK && PUBLISHED & 0xc000 
 const _: () = assert!(PROBE & !PLACE != UNDERLAY_MARK && PROBE & 0xc000 == 0);
 const _: () = assert!(ANCHOR & !PLACE != UNDERLAY_MARK && ANCHOR & 0xc000 == 0);
 const _: () = assert!(DECRYPTED & !PLACE != UNDERLAY_MARK && DECRYPTED & 0xc000 == 0);
-const _: () = assert!(MAX_VTEPS.is_power_of_two() && UNDERLAY_MARK & (PLACE | ENCRYPT) == 0);
+const _: () = assert!(MAX_VTEPS == 1 << PLACE.count_ones() && UNDERLAY_MARK & (PLACE | ENCRYPT) == 0);
+
+#[inline(always)]
+const fn bits_of(place: u32) -> u32 {
+    place & 0xfff | (place & 0x1000) << 4
+}
+
+#[inline(always)]
+const fn place_of(mark: u32) -> u32 {
+    mark & 0xfff | mark >> 4 & 0x1000
+}
 
 /// Whether our rules of the packet filter have let a packet with this mark in.
 #[inline(always)]
@@ -61,7 +72,7 @@ pub struct Sent {
 /// The mark of a frame to the VTEP at this place.
 #[inline(always)]
 pub const fn to_vtep(place: u32) -> u32 {
-    UNDERLAY_MARK | place & PLACE
+    UNDERLAY_MARK | bits_of(place)
 }
 
 /// The mark of a frame to the VTEP at this place that WireGuard is to encrypt.
@@ -74,7 +85,7 @@ pub const fn to_encrypt(place: u32) -> u32 {
 #[inline(always)]
 pub const fn sent(mark: u32) -> Option<Sent> {
     if mark & !(PLACE | ENCRYPT) == UNDERLAY_MARK {
-        Some(Sent { place: mark & PLACE, encrypted: mark & ENCRYPT != 0 })
+        Some(Sent { place: place_of(mark), encrypted: mark & ENCRYPT != 0 })
     } else {
         None
     }
@@ -83,14 +94,14 @@ pub const fn sent(mark: u32) -> Option<Sent> {
 /// The mark of a copy to the VTEP at this place, which is to be encrypted or not.
 #[inline(always)]
 pub const fn copy_to(place: u32, encrypted: bool) -> u32 {
-    COPY_MARK | place & PLACE | if encrypted { ENCRYPT } else { 0 }
+    COPY_MARK | bits_of(place) | if encrypted { ENCRYPT } else { 0 }
 }
 
 /// Where a copy with this mark goes; `None` where it is none.
 #[inline(always)]
 pub const fn copied(mark: u32) -> Option<Sent> {
     if mark & !(PLACE | ENCRYPT) == COPY_MARK {
-        Some(Sent { place: mark & PLACE, encrypted: mark & ENCRYPT != 0 })
+        Some(Sent { place: place_of(mark), encrypted: mark & ENCRYPT != 0 })
     } else {
         None
     }
@@ -110,7 +121,7 @@ mod tests {
                 assert_eq!(sent(copy_to(place, encrypted)), None);
             }
         }
-        let beside = [COPY_MARK - 1, UNDERLAY_MARK + 2 * MAX_VTEPS];
+        let beside = [COPY_MARK - 1, UNDERLAY_MARK + 2 * ENCRYPT];
         for other in [0, 1, 0x4000, 0x8000, ANCHOR, PROBE, DECRYPTED, PUBLISHED, LET_IN, u32::MAX]
             .into_iter()
             .chain(beside)

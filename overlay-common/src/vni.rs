@@ -14,6 +14,8 @@ pub struct Vni(u32);
 pub struct InvalidVni(pub u32);
 
 impl Vni {
+    /// The smallest VNI.
+    pub const FIRST: Self = Self(1);
     /// The largest VNI, 2^24 - 1.
     pub const MAX: u32 = 0x00ff_ffff;
 

@@ -156,10 +156,7 @@ fn forward(pkt: Packet<'_>, port: &Port, mac: MacAddr, flow: &Flow) -> Result<Ve
     // Also what is to a task in a joined network by now.
     if fdb.delivery() == Fdb::GATEWAY {
         match gateway::from_container(pkt, port, flow)? {
-            Routed::On(routed, into) => {
-                (pkt, vni) = (routed, into);
-                fdb = maps::fdb(maps::network(vni)?, pkt.at::<Eth>(0)?.dst)?;
-            }
+            Routed::On(routed, into, next) => (pkt, vni, fdb) = (routed, into, next),
             Routed::Answered(verdict) => return Ok(verdict),
         }
     }

@@ -6,11 +6,16 @@
 //! frame is for it, so others pay nothing for it. What it does is in functions of their own (`steps`), as with services.
 
 mod echo;
+mod onward;
 mod refuse;
 mod steps;
 mod straight;
 
-use overlay_common::{Counter, DropReason, header::protocol, map::Port};
+use overlay_common::{
+    Counter, DropReason,
+    header::{Eth, protocol},
+    map::{Fdb, Port},
+};
 
 use self::steps::{ANSWERED, ASKED, GUEST, Outcome};
 pub(crate) use self::straight::straight;
@@ -18,8 +23,8 @@ use crate::{Verdict, helpers, inner::Flow, maps, packet::Packet, service};
 
 /// What became of a packet for the gateway.
 pub(crate) enum Routed<'a> {
-    /// It goes on in the network of this VNI, to the station that its destination address names now.
-    On(Packet<'a>, u32),
+    /// It goes on in the network of this VNI, to this station.
+    On(Packet<'a>, u32, Fdb),
     /// It was answered.
     Answered(Verdict),
 }
@@ -38,9 +43,13 @@ pub(crate) fn from_container<'a>(
     if outcome == GUEST {
         outcome = route(ASKED | service::way_back(&pkt));
     }
-    if let Some(vni) = steps::goes_on(outcome) {
+    if let Some((vni, mut fdb)) = steps::goes_on(outcome) {
+        if fdb.delivery() == Fdb::PEER {
+            // Delivery needs all its flags.
+            fdb = maps::fdb(maps::network(vni)?, pkt.at::<Eth>(0)?.dst)?;
+        }
         maps::count(Counter::Routed);
-        return Ok(Routed::On(pkt, vni));
+        return Ok(Routed::On(pkt, vni, fdb));
     }
     let mut pkt = pkt;
     let counter = if outcome == ANSWERED {

@@ -21,7 +21,7 @@ pub(crate) use self::{
         Work, connection, count_flow, forget, has_moved, is_client, keep, recent, remember, set_client, task,
         vip, work,
     },
-    groups::{copies, hand_over, has_multicast, listener, may_copy, message, note_copies},
+    groups::{copies, hand_over, has_multicast, listener, may_copy, message, note_copies, now},
 };
 
 /// `BPF_F_NO_PREALLOC`: memory for the entries there are, and no entry reused while a program reads it.

@@ -5,7 +5,7 @@
 
 use overlay_common::{
     Counter, DropReason, Ip16, MacAddr, ecn, entropy,
-    header::{Header, Ports, protocol},
+    header::{Eth, Header, Ports, protocol},
     map::{Fdb, Member, Port},
     plain::{FrameV4, FrameV6, Tunnel},
     vxlan::Wrapped,
@@ -30,7 +30,8 @@ pub(crate) fn from_container<'a>(pkt: Packet<'a>, port: &Port, local: bool) -> R
     let Ok(fdb) = maps::fdb_of_word(Network::of(port), mac) else { return Ok(Way::Round(pkt)) };
     let (mut vni, mut fdb) = (port.vni(), fdb);
     if !fdb.is_plain_remote() {
-        if fdb.flags() & Fdb::SERVICES != 0 && service::concerns(&pkt, &flow, fdb) {
+        // No straight way ends at a virtual address, neither here nor behind the gateway.
+        if fdb.flags() & Fdb::SERVICES != 0 && service::may_be_translated(&pkt, &flow) {
             return Ok(Way::Round(pkt));
         }
         if fdb.delivery() == Fdb::GATEWAY {
@@ -163,7 +164,11 @@ fn is_from_station(pkt: &Packet<'_>, inner: usize, network: Network<'_>) -> bool
         return frame.stations.is_from(&MacAddr::from_ipv4(frame.from.into()));
     }
     let Ok(frame) = pkt.at::<FrameV6>(inner) else { return false };
-    maps::neigh(network, Ip16::v6(frame.from)).is_ok_and(|found| frame.stations.is_from(&found.0))
+    match maps::neigh(network, Ip16::v6(frame.from)) {
+        Ok(found) => frame.stations.is_from(&found.0),
+        // Guests come by hosts, which the FDB has. It has no other station of another node's block.
+        Err(_) => pkt.at::<Eth>(inner).is_ok_and(|eth| maps::fdb(network, eth.src).is_err()),
+    }
 }
 
 /// Gives a packet to its container.

@@ -55,7 +55,7 @@ pub(crate) fn from_container<'a>(
     if outcome == NEW {
         let to = match fdb.delivery() {
             Fdb::SERVICE => steps::service(port.vni(), fdb),
-            Fdb::GATEWAY => steps::joined(u64::from(port.vni())),
+            Fdb::GATEWAY => steps::routed(u64::from(port.vni())),
             _ => 0,
         };
         outcome = if to != 0 { steps::choose(pkt.skb(), to) } else { steps::look_alike() };
@@ -71,20 +71,32 @@ pub(crate) fn from_container<'a>(
     }
     steps::follow();
     let pkt = rewritten(pkt)?;
-    if is_routed {
-        return Ok(Served::Plain(pkt));
-    }
     let work = maps::work()?;
     if work.flow.state & Flow::RETURNS != 0 {
-        let ifindex = pkt.ifindex();
-        let verdict = helpers::redirect_peer(pkt, ifindex)?;
-        maps::count(Counter::ToLocal);
-        return Ok(Served::Sent(verdict));
+        return give_back(pkt, port).map(Served::Sent);
+    }
+    if is_routed {
+        return Ok(Served::Plain(pkt));
     }
     let task = Found(MacAddr::new(work.flow.mac.octets()));
     // Also where that is known from before: the stack has no room to keep it.
     let fdb = maps::fdb(Network::of(port), task.0)?;
     Ok(Served::Translated(pkt, fdb, task))
+}
+
+/// Gives a packet back to its sender, who is the task itself or, as a host, the way to it.
+#[inline(always)]
+fn give_back(mut pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
+    let ifindex = pkt.ifindex();
+    let verdict = if port.flags & (Port::GUESTS | Port::WAY_OUT) == 0 {
+        helpers::redirect_peer(pkt, ifindex)?
+    } else {
+        // No other namespace is behind the host's port, so nothing clears the mark either.
+        pkt.set_mark(0);
+        helpers::redirect(pkt, ifindex)?
+    };
+    maps::count(Counter::ToLocal);
+    Ok(verdict)
 }
 
 /// Translates what a container gets, where it is of a flow to a virtual address.
@@ -127,9 +139,9 @@ pub(crate) fn as_sent(pkt: Packet<'_>) -> Result<Packet<'_>, DropReason> {
 
 /// Whether what a container sends is to a virtual address, or may be of a flow to one.
 #[inline(always)]
-pub(crate) fn concerns(pkt: &Packet<'_>, flow: &inner::Flow, fdb: Fdb) -> bool {
+fn concerns(pkt: &Packet<'_>, flow: &inner::Flow, fdb: Fdb) -> bool {
     match fdb.delivery() {
-        // It may be to a virtual address of a joined network.
+        // It may be to a virtual address behind the gateway.
         Fdb::GATEWAY if flow.protocol == protocol::TCP => {
             connection::is_turn(pkt, flow.transport) || maps::is_client(pkt.ifindex())
         }
@@ -141,7 +153,7 @@ pub(crate) fn concerns(pkt: &Packet<'_>, flow: &inner::Flow, fdb: Fdb) -> bool {
 /// Whether a frame to an endpoint's own address has to be looked at: it begins or ends a connection, of whose ports virtual
 /// addresses must know, or its container has flows whose ports are others.
 #[inline(always)]
-fn may_be_translated(pkt: &Packet<'_>, flow: &inner::Flow) -> bool {
+pub(crate) fn may_be_translated(pkt: &Packet<'_>, flow: &inner::Flow) -> bool {
     match flow.protocol {
         protocol::TCP => connection::is_turn(pkt, flow.transport) || maps::has_moved(pkt.ifindex()),
         protocol::UDP | protocol::SCTP | protocol::ICMP | protocol::ICMPV6 => maps::is_client(pkt.ifindex()),

@@ -30,6 +30,7 @@ mod moved;
 mod node_keys;
 mod notify;
 mod outward;
+mod pods;
 mod preflight;
 mod reconcile;
 mod registry;

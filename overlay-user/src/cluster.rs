@@ -25,6 +25,7 @@ mod name;
 mod network;
 mod node;
 mod parts;
+mod pod_block;
 mod published;
 mod route;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub(crate) use self::{
     address::not_unicast,
     endpoint::{MOST_LABELS, derived_mac},
     name::check_name,
+    network::read_mtu,
     node::{read_vtep, read_vteps},
 };
 pub use self::{
@@ -51,9 +53,10 @@ pub use self::{
     file::{FILE_LIMIT, FileChange, FileSource, SourceError},
     host::host_name,
     id::{EndpointId, InvalidEndpointId},
+    pod_block::{InvalidBlock, PodBlock, PodBlocks},
     published::{NodePort, PUBLISH_LABEL, Published, Unpublishable, check_published},
     route::{InvalidRoute, Joined, Route, Unjoinable},
-    service::{InvalidPort, InvalidServiceId, Protocol, Service, ServiceId, ServicePort, vip_mac},
+    service::{Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceId, ServicePort, vip_mac},
     vteps::Vteps,
     wanted::{InvalidAddress, Wanted},
 };
@@ -81,6 +84,9 @@ pub struct Cluster {
     pub services: BTreeMap<ServiceId, Service>,
     /// Ports of every node, and the services that they lead to.
     pub published: BTreeMap<NodePort, Published>,
+    /// The networks in which each node has a block of addresses. Such a network's subnets are this node's block, and of
+    /// other nodes it has the hosts' endpoints only.
+    pub blocks: BTreeMap<String, PodBlocks>,
 }
 
 /// A member of the cluster.
@@ -191,7 +197,7 @@ impl Cluster {
         let endpoints = endpoint::read_all(&root, &nodes, &networks, &mut taken)?;
         let services = service::read_all(&root, &networks, &endpoints, &mut taken)?;
         let published = published::read_all(&root, &networks, &services)?;
-        let mut cluster = Self { nodes, networks, routes, endpoints, services, published };
+        let mut cluster = Self { nodes, networks, routes, endpoints, services, published, ..Self::default() };
         cluster.add_hosts();
         Ok(cluster)
     }

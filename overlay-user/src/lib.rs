@@ -1,6 +1,6 @@
 //! The overlay node agent and its command line.
 //!
-//! `cluster` says what the cluster is, from a file or from `gossip`; `tables` says what the kernel should hold, and how
+//! `cluster` says what the cluster is, from a file, `gossip` or `kubernetes`; `tables` says what the kernel should hold, and how
 //! to get there; `kernel` does it. `agent` joins them, `api` and `cli` are for people, `docker` is for engines.
 
 pub mod agent;
@@ -14,6 +14,7 @@ pub mod decoders;
 pub mod docker;
 pub mod gossip;
 pub mod kernel;
+pub mod kubernetes;
 pub mod logging;
 #[cfg(test)]
 mod manual;

@@ -3,6 +3,7 @@
 pub mod event;
 pub mod plan;
 pub mod state;
+mod vip;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,8 @@ use std::{
 use ipnet::{IpNet, Ipv4Net};
 use overlay_common::{MacAddr, Vni};
 
-use crate::{cluster::ServicePort, tables::event::NextHop};
+pub use self::vip::{Pool, PoolKey, Vip};
+use crate::tables::event::NextHop;
 
 /// The kernel's number of a network device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -278,15 +280,8 @@ pub struct Route {
     pub gateway: MacAddr,
     /// The station that sends packets on, where they are for none of the network.
     pub next: Option<MacAddr>,
-}
-
-/// Who answers for a virtual address.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Vip {
-    /// The ports it answers at; where there are none, all of them.
-    pub ports: Vec<ServicePort>,
-    /// The addresses of its tasks.
-    pub tasks: Vec<(IpAddr, MacAddr)>,
+    /// The mask of a block on the node of `next`, whose stations get packets directly; 0 for none.
+    pub block: u16,
 }
 
 /// A local endpoint as the guard of its veth knows it.

@@ -89,6 +89,7 @@ fn remove_files(dir: &Path) -> io::Result<()> {
         "join.json",
         "events.json",
         KEY_FILE,
+        crate::kubernetes::PODS_FILE,
     ] {
         files::remove(&dir.join(name))?;
     }

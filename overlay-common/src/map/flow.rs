@@ -33,7 +33,7 @@ map_type! {
         pub peer_port: [u8; 2],
         /// The transport protocol.
         pub protocol: u8,
-        /// `FlowKey::INSIDE` or `OUTSIDE`, with `FRAGMENT` and `GUEST` or without.
+        /// `FlowKey::INSIDE` or `OUTSIDE`, with `FRAGMENT`, `GUEST` and `AFFINITY` or without.
         pub view: u8,
         pad: [u8; 6],
     } size 48, align 8
@@ -48,6 +48,8 @@ impl FlowKey {
     pub const FRAGMENT: u8 = 2;
     /// Of a guest: in `GUESTS`.
     pub const GUEST: u8 = 4;
+    /// No flow, but the task that a client stays with. The client's port is 0.
+    pub const AFFINITY: u8 = 8;
 
     /// The key of a flow; `ends` are the addresses and `ports` the ports, the container's own first.
     #[inline(always)]
@@ -104,7 +106,9 @@ map_type! {
         pub peer_port: [u8; 2],
         /// Bits of `Flow::ENDED`, `CLOSED`, `RETURNS`, `KEPT`.
         pub state: u8,
-        pad: [u8; 5],
+        pad: u8,
+        /// Under `FlowKey::AFFINITY`: when the client last began a flow, in seconds since boot.
+        pub used: u32,
     } size 32, align 8
 }
 
@@ -123,7 +127,7 @@ impl Flow {
     #[inline(always)]
     pub const fn new(peer: Ip16, mac: MacAddr, ports: [[u8; 2]; 2], state: u8) -> Self {
         let [own_port, peer_port] = ports;
-        Self { peer, mac, own_port, peer_port, state, pad: [0; 5] }
+        Self { peer, mac, own_port, peer_port, state, pad: 0, used: 0 }
     }
 
     /// Becomes the flow with this peer, as by `new`, in its place: kernel programs have little stack for another.

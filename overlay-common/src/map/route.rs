@@ -61,7 +61,17 @@ map_type! {
         pub next: MacAddr,
         /// The slice of that network.
         pub slice: Slice,
-    } size 28, align 4
+        /// Not 0 for a block of addresses on the node of `next`: the mask of `block_mac`.
+        pub block: u32,
+    } size 32, align 4
+}
+
+/// The MAC address of an address in a node's block. It is that of any other station there, but for the bits of `mask`,
+/// which are the last bits of the address. So the sender needs no entry for the station. Both are `MacAddr::word`.
+#[inline(always)]
+pub const fn block_mac(other: u64, mask: u16, ip: Ip16) -> u64 {
+    let mask = (mask.swap_bytes() as u64) << 32;
+    other & !mask | (u32::from_le_bytes(ip.to_v4()) as u64) << 16 & mask
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ map_type! {
         pub port: [u8; 2],
         /// The transport protocol; 0 with port 0.
         pub protocol: u8,
-        pad: u8,
+        /// 1 for an entry that holds for guests only; without one, they get what all get.
+        pub guests: u8,
     } size 24, align 8
 }
 
@@ -27,7 +28,7 @@ impl VipKey {
     /// The key of a port, big-endian.
     #[inline(always)]
     pub const fn new(vni: u32, vip: Ip16, protocol: u8, port: [u8; 2]) -> Self {
-        Self { vip, vni, port, protocol, pad: 0 }
+        Self { vip, vni, port, protocol, guests: 0 }
     }
 
     /// The key of the address itself.
@@ -40,31 +41,46 @@ impl VipKey {
 map_type! {
     /// The value of `VIPS`.
     pub struct Vip {
-        /// How many tasks there are: those of the address in `TASKS` from index 0 on.
+        /// How many tasks there are in `TASKS`, from index 0 on.
         pub tasks: u32,
         /// The port at a task, big-endian; 0 for the same.
         pub target: [u8; 2],
-        pad: [u8; 2],
-    } size 8, align 4
+        /// 1 where the port has a pool of tasks of its own; 0 where it has those of its address.
+        pub pooled: u16,
+        /// Seconds for which a client stays with its task after it began a flow; 0 for no affinity.
+        pub affinity: u32,
+    } size 12, align 4
 }
 
 impl Vip {
     /// A number of tasks, each with this port, big-endian.
     pub const fn new(tasks: u32, target: [u8; 2]) -> Self {
-        Self { tasks, target, pad: [0; 2] }
+        Self { tasks, target, pooled: 0, affinity: 0 }
+    }
+
+    /// A port with a pool of its own. Each task there names its port.
+    pub const fn pool(tasks: u32, affinity: u32) -> Self {
+        Self { tasks, target: [0; 2], pooled: 1, affinity }
     }
 }
 
 map_type! {
     /// The key of `TASKS`.
     pub struct TaskKey {
-        /// The virtual address.
-        pub vip: Ip16,
-        /// VNI in host order.
-        pub vni: u32,
-        /// Counts the tasks of the address from 0.
+        /// The virtual address, or its port that has a pool.
+        pub of: VipKey,
+        /// Counts its tasks from 0.
         pub index: u32,
-    } size 24, align 8
+        pad: u32,
+    } size 32, align 8
+}
+
+impl TaskKey {
+    /// The key of a task.
+    #[inline(always)]
+    pub const fn new(of: VipKey, index: u32) -> Self {
+        Self { of, index, pad: 0 }
+    }
 }
 
 map_type! {
@@ -72,16 +88,17 @@ map_type! {
     pub struct Task {
         /// Its address.
         pub ip: Ip16,
-        /// Its MAC address.
+        /// Its MAC address, or that of the next station on the way to it.
         pub mac: MacAddr,
-        pad: [u8; 2],
+        /// Its port in a pool, big-endian; else 0.
+        pub port: [u8; 2],
     } size 24, align 8
 }
 
 impl Task {
-    /// A task.
+    /// A task of all ports of a virtual address.
     pub const fn new(ip: Ip16, mac: MacAddr) -> Self {
-        Self { ip, mac, pad: [0; 2] }
+        Self { ip, mac, port: [0; 2] }
     }
 }
 

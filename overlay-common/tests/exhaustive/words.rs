@@ -33,11 +33,11 @@ fn an_entry_of_the_fdb() {
 
 #[test]
 fn a_mark_tells_a_place_where_its_upper_bits_are_ours() {
-    for good in [mark::UNDERLAY_MARK, mark::ANCHOR, mark::UNDERLAY_MARK | (MAX_VTEPS - 1), 0] {
+    for good in [mark::UNDERLAY_MARK, mark::ANCHOR, mark::to_vtep(MAX_VTEPS - 1), 0] {
         for bytes in single_bytes(good.to_be_bytes()).chain(pairs(good.to_be_bytes())) {
             let word = u32::from_be_bytes(bytes);
-            let sent = Sent { place: word & 0xfff, encrypted: word & 0x1000 != 0 };
-            assert_eq!(mark::sent(word), (word >> 13 == 0x6f76_6000 >> 13).then_some(sent), "{word:x}");
+            let sent = Sent { place: word & 0xfff | (word >> 16 & 1) << 12, encrypted: word & 0x1000 != 0 };
+            assert_eq!(mark::sent(word), (word & 0xfffe_e000 == 0x6f76_6000).then_some(sent), "{word:x}");
         }
     }
     for place in 0..MAX_VTEPS {

@@ -6,10 +6,11 @@ use overlay_common::{
     DropReason, Ip16, MacAddr, copy,
     header::{Eth, ethertype},
     hop, icmp,
-    map::{Fdb, Net},
+    map::{Fdb, Net, block_mac},
+    mark,
 };
 
-use super::{echo, refuse};
+use super::{echo, onward, refuse};
 use crate::{
     encap::{self, By},
     helpers,
@@ -28,8 +29,8 @@ pub(super) const GUEST: Outcome = -2;
 pub(super) const ASKED: u64 = 1 << 48;
 /// The bits of the number of a `DropReason`.
 pub(super) const REASON: Outcome = 0xff;
-/// The packet goes on, in the network whose VNI the lower half has.
-const ON: Outcome = 1 << 40;
+/// The packet goes on, as the lower bits say (`onward`).
+const ON: Outcome = 1 << 60;
 /// The sender is told; the bits up to `MTU` say what.
 const TOLD: Outcome = 1 << 41;
 /// Where the number of an error begins, and where the MTU that it tells.
@@ -39,10 +40,10 @@ const MTU: u32 = 16;
 /// No offset is greater: the verifier must see that there is an end.
 pub(super) const FURTHEST: usize = 0x3fff;
 
-/// The VNI of the network that a packet goes on in.
+/// The VNI of the network that a packet goes on in, and where to.
 #[inline(always)]
-pub(super) const fn goes_on(outcome: Outcome) -> Option<u32> {
-    if outcome > 0 && outcome & ON != 0 { Some(outcome.cast_unsigned() as u32) } else { None }
+pub(super) const fn goes_on(outcome: Outcome) -> Option<(u32, Fdb)> {
+    if outcome > 0 && outcome & ON != 0 { Some(onward::read(outcome.cast_unsigned())) } else { None }
 }
 
 /// Whether the sender is to be told.
@@ -135,6 +136,7 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
     let flow = flow(family);
     let net = maps::net(vni).ok_or(DropReason::UnknownVni)?;
     let (mut vni, mut network) = (vni, Network { vni, slice: &net.slice });
+    let mut block = 0;
     let mac = match maps::neigh(network, to) {
         Ok(found) if found.0 == gateway => return echo::answer(pkt, &flow),
         Ok(found) => found.0,
@@ -144,7 +146,7 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
             let Some(route) = maps::route(vni, to) else {
                 return Ok(told(DropReason::NotRouted, icmp::Error::NoRoute));
             };
-            (vni, gateway) = (route.vni, route.gateway);
+            (vni, gateway, block) = (route.vni, route.gateway, route.block as u16);
             network = Network::behind(route);
             match maps::neigh(network, to) {
                 _ if route.next.is_unicast() => route.next,
@@ -157,28 +159,33 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
         return Ok(told(DropReason::TtlExceeded, icmp::Error::TimeExceeded));
     }
     // A guest's node may be gone.
-    let room = maps::fdb(network, mac).map_or(Ok(Room::Nowhere), |fdb| room(&pkt, vni, fdb, &flow));
-    match room? {
+    let fdb = maps::fdb(network, mac).unwrap_or(Fdb::NONE);
+    match room(&pkt, vni, fdb, &flow)? {
         Room::Enough => {}
         Room::UpTo(mtu) => return Ok(told(DropReason::TooBig, icmp::Error::TooBig(mtu))),
         Room::Nowhere => return Ok(told(DropReason::NotRouted, icmp::Error::NoHost)),
     }
-    send_on(pkt, family, &gateway, &mac)?;
-    Ok(ON | Outcome::from(vni))
+    // The receiver tells guests, and their way back, by the sender's MAC address (`service::guest`).
+    let keeps_sender = block != 0 || pkt.mark() == mark::PUBLISHED;
+    let mac = MacAddr::of_word(block_mac(mac.word(), block, to));
+    send_on(pkt, family, (!keeps_sender).then_some(&gateway), &mac)?;
+    Ok(ON | onward::word(vni, fdb).cast_signed())
 }
 
-/// Makes a packet one that a gateway sends to a station.
+/// Makes a packet one that a gateway sends to a station, from its own MAC address or the sender's.
 #[inline(always)]
 pub(super) fn send_on(
     pkt: Packet<'_>,
     family: Family,
-    gateway: &MacAddr,
+    gateway: Option<&MacAddr>,
     mac: &MacAddr,
 ) -> Result<(), DropReason> {
     let mut pkt = lower_ttl(pkt, family)?;
     let eth = pkt.at_mut::<Eth>(0)?;
     copy(&mut eth.dst, mac);
-    copy(&mut eth.src, gateway);
+    if let Some(gateway) = gateway {
+        copy(&mut eth.src, gateway);
+    }
     Ok(())
 }
 

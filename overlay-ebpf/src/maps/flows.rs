@@ -54,6 +54,10 @@ pub(crate) struct Work {
     pub(crate) other: FlowKey,
     /// What is kept under that.
     pub(crate) back: Flow,
+    /// Where the task of a new flow is looked up.
+    pub(crate) place: TaskKey,
+    /// The task that was chosen, with its port.
+    pub(crate) task: Task,
     /// Where the packet shows its flow.
     pub(crate) seen: Seen,
     /// VNI of the network whose virtual address a new flow is to, in host order; 0 for an endpoint's own address.
@@ -71,16 +75,16 @@ pub(crate) fn work() -> Result<&'static mut Work, DropReason> {
 
 /// A port of a virtual address.
 #[inline(always)]
-pub(crate) fn vip(key: VipKey) -> Option<&'static Vip> {
+pub(crate) fn vip(key: &VipKey) -> Option<&'static Vip> {
     // SAFETY: as in `super::port`.
     unsafe { VIPS.get(key) }
 }
 
 /// A task of a virtual address.
 #[inline(always)]
-pub(crate) fn task(vni: u32, vip: Ip16, index: u32) -> Result<&'static Task, DropReason> {
+pub(crate) fn task(key: &TaskKey) -> Result<&'static Task, DropReason> {
     // SAFETY: as in `super::port`.
-    unsafe { TASKS.get(TaskKey { vip, vni, index }) }.ok_or(DropReason::NoBackend)
+    unsafe { TASKS.get(key) }.ok_or(DropReason::NoBackend)
 }
 
 /// Counts a flow that a task is given.

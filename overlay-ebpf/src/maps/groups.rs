@@ -66,7 +66,7 @@ pub(crate) fn note_copies(place: u32, copies: u64, each: u64) {
 }
 
 #[inline(always)]
-fn now() -> u64 {
+pub(crate) fn now() -> u64 {
     // SAFETY: the helper takes nothing and gives a number.
     unsafe { bpf_ktime_get_ns() }
 }

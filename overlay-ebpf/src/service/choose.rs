@@ -1,9 +1,9 @@
 //! Which task a new flow goes to, and by which ports: no two flows of a container may look alike to a task.
 
 use overlay_common::{
-    DropReason, Ip16, copy, entropy,
+    DropReason, copy, entropy,
     header::protocol,
-    map::{Fdb, Flow, Port, VipKey},
+    map::{Fdb, Flow, FlowKey, Port, VipKey},
     tcp,
 };
 
@@ -11,53 +11,92 @@ use super::{
     connection::{close, known},
     steps,
 };
-use crate::maps::{self, Work};
+use crate::maps::{self, Network, Work};
 
 /// How many source ports are tried for a flow.
 const TRIES: u16 = 8;
 
-/// The virtual address of a joined network, as `steps::service` tells it; 0 where it is none.
+/// The virtual address that a packet to a network's gateway is for, as `steps::service` tells it; 0 where it is none.
 #[inline(always)]
-pub(super) fn joined(vni: u32, ip: Ip16) -> u64 {
-    let Some(route) = maps::route(vni, ip) else { return 0 };
-    if route.vni == vni {
-        return 0;
-    }
-    let fdb = maps::network(route.vni).and_then(|there| maps::fdb(there, maps::neigh(there, ip)?.0));
-    match fdb {
-        Ok(fdb) if fdb.delivery() == Fdb::SERVICE => steps::service(route.vni, fdb),
+pub(super) fn routed(vni: u32, work: &mut Work) -> u64 {
+    let ip = work.key.peer;
+    let Some(route) = maps::route(vni, ip).filter(|route| !route.next.is_unicast()) else {
+        // Outside all subnets an address has no station. Kubernetes has its services there.
+        work.place.of = VipKey::all(vni, ip);
+        return maps::vip(&work.place.of).map_or(0, |_| steps::service(vni, Fdb::service(true)));
+    };
+    match maps::station(Network::behind(route), ip) {
+        Some((_, fdb)) if route.vni != vni && fdb.delivery() == Fdb::SERVICE => {
+            steps::service(route.vni, fdb)
+        }
         _ => 0,
     }
 }
 
-/// Chooses a task for a flow to a virtual address of the network of a VNI: by its ends, so that a flow that was forgotten finds the same one again
-/// while the tasks are the same.
+/// Picks the task of a new flow to a virtual address, into `work.task`. It goes by the flow's ends, so that a flow that
+/// was forgotten finds the same task again while the tasks are the same.
 #[inline(always)]
-pub(super) fn task(port: &Port, vni: u32, to: u32, work: &mut Work) -> Result<(), DropReason> {
-    let key = &work.key;
+pub(super) fn pick(vni: u32, to: u32, is_guest: bool, work: &mut Work) -> Result<(), DropReason> {
+    let Work { key, place, task, .. } = work;
     let has_ports = matches!(key.protocol, protocol::TCP | protocol::UDP | protocol::SCTP);
-    let at = if to == Fdb::NAMED && has_ports {
-        VipKey::new(vni, key.peer, key.protocol, key.peer_port)
-    } else {
-        VipKey::all(vni, key.peer)
-    };
-    let vip = maps::vip(at).filter(|vip| vip.tasks != 0).ok_or(DropReason::NoBackend)?;
-    let ([a, b], [c, d]) = (key.own_port, key.peer_port);
+    place.of = VipKey::all(vni, key.peer);
+    if to == Fdb::NAMED && has_ports {
+        (place.of.protocol, place.of.port, place.of.guests) = (key.protocol, key.peer_port, is_guest.into());
+    }
+    if place.of.guests != 0 && maps::vip(&place.of).is_none() {
+        place.of.guests = 0;
+    }
+    let vip = maps::vip(&place.of).filter(|vip| vip.tasks != 0).ok_or(DropReason::NoBackend)?;
+    if vip.pooled == 0 {
+        (place.of.protocol, place.of.port) = (0, [0; 2]);
+    }
+    let ([a, b], [c, d]) = (if vip.affinity == 0 { key.own_port } else { [0; 2] }, key.peer_port);
     let hash = entropy::flow(key.own, key.peer, key.protocol, u32::from_ne_bytes([a, b, c, d]));
-    let task = maps::task(vni, key.peer, entropy::one_of(vip.tasks, hash))?;
-    let target = if vip.target == [0; 2] || !has_ports { key.peer_port } else { vip.target };
-    if known(key, &mut work.flow) {
-        if work.flow.state & (Flow::KEPT | Flow::CLOSED) == 0 && work.flow.peer == task.ip {
+    place.index = entropy::one_of(vip.tasks, hash);
+    copy(task, maps::task(place)?);
+    if vip.pooled == 0 {
+        task.port = if vip.target == [0; 2] || !has_ports { key.peer_port } else { vip.target };
+    }
+    if vip.affinity != 0 {
+        stay(vip.affinity, work);
+    }
+    Ok(())
+}
+
+/// Keeps a client with the task that it had within the last `seconds`. The agent deletes the entries of tasks that go.
+#[inline(always)]
+fn stay(seconds: u32, work: &mut Work) {
+    let Work { key, other: client, back: before, task, .. } = work;
+    let now = (maps::now() / 1_000_000_000) as u32;
+    copy(client, key);
+    (client.own_port, client.view) = ([0; 2], key.view | FlowKey::AFFINITY);
+    if maps::recent(client, before) && now.saturating_sub(before.used) <= seconds {
+        copy(&mut task.ip, &before.peer);
+        copy(&mut task.mac, &before.mac);
+        task.port = before.peer_port;
+    }
+    before.assign(&task.ip, &task.mac, [[0; 2], task.port], 0);
+    before.used = now;
+    maps::remember(client, before);
+}
+
+/// Gives a flow to the task that was picked, of a virtual address in the network of a VNI.
+#[inline(always)]
+pub(super) fn assign(port: &Port, vni: u32, work: &mut Work) {
+    if known(&work.key, &mut work.flow) {
+        let is_same = work.flow.peer == work.task.ip && work.flow.peer_port == work.task.port;
+        if work.flow.state & (Flow::KEPT | Flow::CLOSED) == 0 && is_same {
             // Said once more, and counted already.
             work.vni = 0;
-            return Ok(());
+            return;
         }
         leave(work);
     }
-    let returns = if vni == port.vni() && port.has_mac(task.mac) { Flow::RETURNS } else { 0 };
-    work.flow.assign(&task.ip, &task.mac, [work.key.own_port, target], returns);
+    let task = &work.task;
+    let returns = vni == port.vni() && (port.has_mac(task.mac) || port.is_own(task.ip));
+    let state = if returns { Flow::RETURNS } else { 0 };
+    work.flow.assign(&task.ip, &task.mac, [work.key.own_port, task.port], state);
     work.vni = vni;
-    Ok(())
 }
 
 /// Ends the connection that the container had by the same ends.

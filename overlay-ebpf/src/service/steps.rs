@@ -7,7 +7,7 @@ use aya_ebpf::{bindings::__sk_buff, programs::TcContext};
 use overlay_common::{
     DropReason,
     map::{Fdb, Flow, FlowKey, Port},
-    sctp,
+    mark, sctp,
 };
 
 use super::{choose, connection, guest, rewrite, seen};
@@ -66,11 +66,11 @@ pub(super) const fn service(vni: u32, fdb: Fdb) -> u64 {
     (vni as u64) << 32 | fdb.to() as u64
 }
 
-/// The same of the virtual address that a packet to the gateway of a network is for; 0: it is for none of a joined one.
-#[unsafe(export_name = "service_joined")]
+/// The same of the virtual address that a packet to the gateway of a network is for; 0: it is for none.
+#[unsafe(export_name = "service_routed")]
 #[inline(never)]
-pub(super) extern "C" fn joined(vni: u64) -> u64 {
-    maps::work().map_or(0, |work| choose::joined(vni as u32, work.key.peer))
+pub(super) extern "C" fn routed(vni: u64) -> u64 {
+    maps::work().map_or(0, |work| choose::routed(vni as u32, work))
 }
 
 /// Chooses the task of a new flow to a virtual address, which `to` tells.
@@ -78,9 +78,13 @@ pub(super) extern "C" fn joined(vni: u64) -> u64 {
 #[inline(never)]
 pub(super) extern "C" fn choose(skb: *mut __sk_buff, to: u64) -> Outcome {
     let ctx = TcContext::new(skb);
-    let ifindex = Packet::new(&ctx).ifindex();
+    let pkt = Packet::new(&ctx);
     outcome(maps::work().and_then(|work| {
-        choose::task(maps::port(ifindex)?, (to >> 32) as u32, to as u32, work)?;
+        let (port, vni) = (maps::port(pkt.ifindex())?, (to >> 32) as u32);
+        // This node's containers come to its published ports under the host's address.
+        let is_guest = pkt.mark() == mark::PUBLISHED && !port.is_own(work.key.own);
+        choose::pick(vni, to as u32, is_guest, work)?;
+        choose::assign(port, vni, work);
         Ok(DONE)
     }))
 }

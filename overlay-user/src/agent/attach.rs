@@ -30,6 +30,12 @@ use crate::{
 
 /// Attaches a container to an endpoint: a new one where the engine takes some, else one that the cluster declares.
 pub(super) async fn add_endpoint(agent: &Shared, add: EndpointAdd, fds: &NamespaceFds) -> Answer<EndpointId> {
+    let kubernetes = agent.lock().await.kubernetes.clone();
+    if let Some(engine) = kubernetes {
+        let id = agent.lock().await.add_pod(&engine, &add).await?;
+        attach(agent, &id, add, fds).await.inspect_err(|_| engine.delete_endpoint(&id))?;
+        return Ok(id);
+    }
     let gossip = agent.lock().await.gossip.clone();
     let Some(gossip) = gossip else {
         let id = agent.lock().await.declared(&add)?;

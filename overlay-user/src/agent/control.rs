@@ -1,5 +1,6 @@
 //! What the agent answers over the API.
 
+mod engine;
 mod published;
 mod routes;
 mod services;
@@ -18,10 +19,6 @@ use crate::{
         },
     },
     cluster::EndpointId,
-    gossip::{
-        Gossip,
-        membership::{record::Record, resolve::Conflict},
-    },
     kernel::netns::NamespaceFds,
 };
 
@@ -52,39 +49,6 @@ impl Handle {
             Ok(())
         })
         .await
-    }
-
-    /// The engine, where it is one that this node tells something.
-    async fn gossip(&self) -> Option<Gossip> {
-        self.0.lock().await.gossip.clone()
-    }
-
-    /// The gossip engine. With engine "file" the refusal says `why`.
-    async fn gossip_or(&self, why: &str) -> Answer<Gossip> {
-        let none = || Refusal::conflict(format!("engine \"file\" {why}"));
-        self.gossip().await.ok_or_else(none)
-    }
-
-    async fn keyed(&self) -> Answer<Gossip> {
-        self.gossip_or("has no keys; they are those of engine \"gossip\"").await
-    }
-
-    async fn leasing(&self) -> Answer<Gossip> {
-        let why = "leases no addresses: they are those of the cluster file; see `overlay endpoint list`";
-        self.gossip_or(why).await
-    }
-
-    /// For names, labels and services that are changed in place.
-    async fn writable(&self) -> Answer<Gossip> {
-        self.gossip_or("is read-only; change the cluster file").await
-    }
-
-    /// What is published in the engine and does not hold.
-    async fn refused(&self) -> Vec<(Conflict, Record)> {
-        match self.gossip().await {
-            Some(gossip) => gossip.refused().await,
-            None => Vec::new(),
-        }
     }
 
     /// Finds an endpoint by its id, or by its name where only one has it.
@@ -146,7 +110,7 @@ impl Control for Handle {
     }
 
     async fn network_create(&self, create: NetworkCreate) -> Answer<NetworkInfo> {
-        if let Some(gossip) = self.gossip().await {
+        if let Some(gossip) = self.editor().await? {
             let encrypts = self.0.lock().await.encryption.default;
             registry::create_network(&gossip, &create, encrypts).await?;
             self.follow().await?;
@@ -160,7 +124,7 @@ impl Control for Handle {
 
     async fn network_delete(&self, name: String) -> Answer<()> {
         let name = self.network(name).await?.name;
-        if let Some(gossip) = self.gossip().await {
+        if let Some(gossip) = self.editor().await? {
             registry::delete_network(&gossip, &name).await?;
             self.follow().await?;
             return Ok(());

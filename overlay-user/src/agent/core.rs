@@ -20,8 +20,9 @@ use crate::{
     kernel::{
         datapath::bpf::{Bpf, OpenOptions, TraceReader},
         firewall::{Outcome, Rules},
-        netlink::{Host, UnderlaySelect, anchor, veth::Pair},
+        netlink::{Host, UnderlaySelect, anchor, host_routes::HostRoute, veth::Pair},
     },
+    kubernetes::Kubernetes,
     multicast,
     paths::Paths,
     tables::{
@@ -48,6 +49,10 @@ pub(super) struct Agent {
     pub(super) gossip: Option<Gossip>,
     /// What of that has been taken in (`Gossip::news`).
     pub(super) serial: u64,
+    /// The engine, where it is `kubernetes`.
+    pub(super) kubernetes: Option<Kubernetes>,
+    /// The host's routes to pods and services, once they are known.
+    pub(super) host_routes: Option<BTreeSet<HostRoute>>,
     pub(super) health: Health,
     /// The addresses that endpoints had.
     pub(super) gone: Gone,
@@ -103,6 +108,7 @@ impl Agent {
         let (mut state, keys) = match config.cluster.engine {
             Engine::File => (state, keys.declared()),
             Engine::Gossip => (state.published(), keys),
+            Engine::Kubernetes => (state.published(), keys.declared()),
         };
         state.set_keys(keys.public());
         Ok(Self {
@@ -120,6 +126,8 @@ impl Agent {
             engine: config.cluster.engine.name(),
             gossip: None,
             serial: 0,
+            kubernetes: None,
+            host_routes: None,
             health: Health::open(&paths.state_dir),
             gone: Gone::default(),
             multicast: multicast::Machine::new(own_mac(underlay.vteps)),
@@ -180,6 +188,7 @@ impl Agent {
         self.restore_groups();
         self.give_up_unbound().await;
         self.remove_orphans().await;
+        self.recall_outward();
         self.sync().await;
         self.note_state();
         Ok(())
@@ -280,6 +289,7 @@ impl Agent {
         self.audit_host().await;
         self.audit_anchors().await;
         self.hold_filter().await;
+        self.audit_routes().await;
         self.note_outcomes();
         self.settle_keys().await;
         self.bindings.retry();

@@ -26,7 +26,13 @@ impl Agent {
                 "no container is bound to endpoint {id} on this node; see `overlay endpoint list`"
             )));
         };
-        self.remove(id, ifindex).await.map_err(|error| Refusal::failed(error.to_string()))?;
+        let removed = self.remove(id, ifindex).await;
+        if let Some(kubernetes) = &self.kubernetes {
+            // A pod's endpoint is made for its container, and goes with it.
+            kubernetes.delete_endpoint(id);
+            self.follow().await;
+        }
+        removed.map_err(|error| Refusal::failed(error.to_string()))?;
         tracing::info!(endpoint = %id, "unbound");
         Ok(())
     }

@@ -1,16 +1,18 @@
 //! The engine that the configuration names, opened.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use super::core::Agent;
 use crate::{
-    cluster::{FileChange, FileSource, SourceError},
+    cluster::{EndpointId, FileChange, FileSource, SourceError},
     config::{self, Config},
     gossip::{
         self, Gossip, GossipSource, Options,
         joined::{self, JoinedError},
         transport::{Counters, SealedTransport, Security, SharedRing},
     },
+    kernel::netlink::veth,
+    kubernetes::{Changes, Kubernetes},
     paths::Paths,
     tables::event::Event,
 };
@@ -21,6 +23,8 @@ pub(super) enum Source {
     File(FileSource),
     /// The other nodes.
     Gossip(GossipSource),
+    /// An API server.
+    Kubernetes(Changes),
 }
 
 impl Source {
@@ -33,6 +37,10 @@ impl Source {
             Self::File(source) => Some(event(source.next().await)),
             Self::Gossip(source) => {
                 source.next().await;
+                None
+            }
+            Self::Kubernetes(changes) => {
+                changes.next().await;
                 None
             }
         }
@@ -54,12 +62,15 @@ pub(super) enum Ready {
     File(Box<FileSource>),
     /// The keys, where it has any: without them nothing is installed.
     Gossip(Option<SharedRing>),
+    /// Nothing.
+    Kubernetes,
 }
 
 /// Makes the engine ready.
 pub(super) fn prepare(paths: &Paths, config: &Config) -> anyhow::Result<Ready> {
     match config.cluster.engine {
         config::Engine::File => Ok(Ready::File(Box::new(FileSource::new(config.cluster.file.path.clone())))),
+        config::Engine::Kubernetes => Ok(Ready::Kubernetes),
         config::Engine::Gossip if config.cluster.gossip.insecure => Ok(Ready::Gossip(None)),
         config::Engine::Gossip => {
             let path = joined::ring_path(&paths.state_dir);
@@ -80,6 +91,13 @@ pub(super) async fn open(
 ) -> anyhow::Result<Source> {
     match ready {
         Ready::File(source) => Ok(Source::File(*source)),
+        Ready::Kubernetes => {
+            let devices: BTreeSet<_> =
+                agent.host.links().await?.into_values().map(|link| link.name).collect();
+            let is_attached = move |id: &EndpointId| devices.contains(&veth::host_ifname(id));
+            let engine = Kubernetes::start(paths, config, agent.announcement(), is_attached).await?;
+            Ok(Source::Kubernetes(agent.kubernetes.insert(engine).changes()))
+        }
         Ready::Gossip(ring) => {
             let gossip = Gossip::join(options(paths, config, ring, agent)).await?;
             agent.gossip = Some(gossip.clone());
@@ -113,6 +131,11 @@ fn options(paths: &Paths, config: &Config, ring: Option<SharedRing>, agent: &Age
 pub(super) async fn once(paths: &Paths, config: &Config) -> anyhow::Result<Event> {
     match config.cluster.engine {
         config::Engine::File => Ok(event(FileSource::new(config.cluster.file.path.clone()).next().await)),
+        config::Engine::Kubernetes => Ok(Event::SourceFailed(SourceError {
+            message: "engine \"kubernetes\" is upgraded by its agent; start the new one".to_owned(),
+            line: None,
+            column: None,
+        })),
         config::Engine::Gossip => {
             let cluster = gossip::recalled(&config.node.name, &paths.state_dir)?;
             Ok(event(cluster.map(FileChange::Cluster).ok_or_else(|| SourceError {

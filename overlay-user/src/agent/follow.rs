@@ -4,6 +4,7 @@ use super::core::Agent;
 use crate::{
     cluster::EndpointId,
     kernel::datapath::{Datapath as _, DatapathError},
+    kubernetes::Kubernetes,
     tables::{Tables, event::Event, state::State},
 };
 
@@ -31,7 +32,7 @@ impl Agent {
     pub(super) async fn news(&mut self) -> Vec<Event> {
         match &self.gossip {
             Some(gossip) => gossip.news(&mut self.serial).await,
-            None => Vec::new(),
+            None => self.kubernetes.as_ref().map(Kubernetes::news).unwrap_or_default(),
         }
     }
 
@@ -39,7 +40,12 @@ impl Agent {
         self.note(&event);
         self.remember(&event);
         let moved = self.moved(&event);
+        let concerns_host = self.kubernetes.is_some() && !matches!(event, Event::Endpoints(_));
         self.take_change(event).await;
+        if concerns_host {
+            self.hold_routes().await;
+            self.follow_filter().await;
+        }
         self.announce(&moved);
     }
 
@@ -58,7 +64,15 @@ impl Agent {
             let _shown = self.apply(event);
             return;
         }
+        let is_first = self.state.cluster().is_none() && matches!(event, Event::Cluster(_));
         self.state.apply(event);
+        if is_first {
+            // The agent started without a cluster, and could not tell whose the devices are.
+            match self.restore().await {
+                Ok(()) => self.give_up_unbound().await,
+                Err(error) => tracing::warn!(%error, "cannot list the network devices"),
+            }
+        }
         self.remove_orphans().await;
         self.read_underlay().await;
         self.sync().await;

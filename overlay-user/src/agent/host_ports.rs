@@ -164,7 +164,7 @@ pub(super) fn service_port(cluster: &Cluster, at: NodePort, to: &Published) -> O
     let vips = &cluster.services.get(&to.service)?.vips;
     let translations = vips.iter().filter(|vip| network.answers_outside(vip.is_ipv4())).map(|vip| {
         let to = SocketAddr::new(*vip, to.port);
-        Translation { protocol: at.protocol, address: None, port: at.port, to }
+        Translation { protocol: at.protocol, address: None, port: at.port, to, from: None }
     });
     let translations: Vec<Translation> = translations.collect();
     let is_led = !translations.is_empty();

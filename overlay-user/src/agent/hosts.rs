@@ -39,8 +39,9 @@ impl Agent {
         self.remove_unused_hosts().await;
         // Hosts leave a deleted network once the engine knows of the deletion.
         self.remove_orphans().await;
-        if self.has_new_ports() || self.filter.as_ref() != Some(&self.rules()) {
-            self.hold_filter().await;
+        self.follow_filter().await;
+        if self.host_routes.is_none() {
+            self.hold_routes().await;
         }
         match refused {
             Some(why) => {

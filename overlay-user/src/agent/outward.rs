@@ -9,6 +9,7 @@ use super::{
     bindings::Binding,
     core::Agent,
     host_ports::{Destination, HostPort, service_ports},
+    pods,
 };
 use crate::{
     cluster::{Cluster, Network, Protocol},
@@ -20,12 +21,37 @@ use crate::{
     util::words::{list, quoted},
 };
 
-/// Whether the kernel forwards, of each family.
-const FORWARDS: [&str; 2] = ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"];
+/// The families that the kernel forwards.
+fn forwarded() -> Outward {
+    let is_on = |setting| fs::read_to_string(setting).is_ok_and(|value| value.trim() != "0");
+    Outward {
+        v4: is_on("/proc/sys/net/ipv4/ip_forward"),
+        v6: is_on("/proc/sys/net/ipv6/conf/all/forwarding"),
+    }
+}
 
 impl Agent {
+    /// Keeps the way out open where an earlier agent left its rules. Else the first tables would close it until the packet
+    /// filter has been looked at.
+    pub(super) fn recall_outward(&mut self) {
+        if matches!(firewall::installed(), Ok(Some(_))) {
+            self.state.set_outward(forwarded());
+        }
+    }
+
+    /// Changes the packet filter where other rules are wanted than before.
+    pub(super) async fn follow_filter(&mut self) {
+        if self.has_new_ports() || self.filter.as_ref() != Some(&self.rules()) {
+            self.hold_filter().await;
+        }
+    }
+
     /// Has the packet filter hold what this host's interfaces in networks need. Only where it does are containers let out.
     pub(super) async fn hold_filter(&mut self) {
+        // Without a cluster, the rules of an earlier agent stay, as its tables do.
+        if self.state.cluster().is_none() {
+            return;
+        }
         self.hold_ports();
         let rules = self.rules();
         let is_known = self.filter.as_ref() == Some(&rules);
@@ -53,8 +79,7 @@ impl Agent {
             }
         }
         self.filter = Some(rules);
-        let [v4, v6] = FORWARDS
-            .map(|setting| is_held && fs::read_to_string(setting).is_ok_and(|value| value.trim() != "0"));
+        let Outward { v4, v6 } = if is_held { forwarded() } else { Outward::default() };
         self.note_forwarding(v4, v6, is_held);
         if self.state.set_outward(Outward { v4, v6 }) {
             self.sync().await;
@@ -164,6 +189,7 @@ impl Agent {
                 egress: network.egress,
                 host: is_open.then(|| endpoint.ips.clone()),
                 published: cluster.is_published(id.network()),
+                pods: cluster.blocks.contains_key(id.network()),
             })
         };
         // Without an interface in the network, the host would send to its virtual addresses by another.
@@ -173,7 +199,11 @@ impl Agent {
         };
         let ports = service_ports(cluster).into_iter().chain(self.endpoint_ports());
         let led = ports.filter(|port| self.host_ports.leads(port) && is_reached(port));
-        let translations = led.flat_map(|port| port.translations).collect();
-        Rules { ways: own().filter_map(way).collect(), translations }
+        let mut translations: Vec<_> = led.flat_map(|port| port.translations).collect();
+        let ways: Vec<_> = own().filter_map(way).collect();
+        if ways.iter().any(|way| way.pods) {
+            translations.extend(pods::translations(cluster));
+        }
+        Rules { ways, translations }
     }
 }

@@ -16,6 +16,7 @@ use crate::{
             record::{Definition, NodeRecord},
         },
     },
+    kubernetes::Kubernetes,
     tables::state::unknown_network,
 };
 
@@ -98,12 +99,18 @@ impl Agent {
             // It fails where it has been deleted meanwhile.
             let _gone = gossip.delete_endpoint(id).await;
         }
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.delete_endpoint(id);
+        }
     }
 
     /// Deletes the endpoints whose containers went while no agent ran.
     pub(super) async fn give_up_unbound(&mut self) {
-        let Some(gossip) = self.gossip.clone() else { return };
-        for id in gossip.own_endpoints().await {
+        let own = match &self.gossip {
+            Some(gossip) => gossip.own_endpoints().await,
+            None => self.kubernetes.as_ref().map(Kubernetes::pods).unwrap_or_default(),
+        };
+        for id in own {
             if self.state.bound(&id).is_none() {
                 tracing::warn!(endpoint = %id, "its container is gone; the endpoint is deleted");
                 self.give_up(&id).await;

@@ -26,7 +26,8 @@ use crate::{
         datapath::{Datapath as _, DatapathError},
         netlink::device_name,
     },
-    tables::Ifindex,
+    kubernetes::Kubernetes,
+    tables::{Ifindex, state},
 };
 
 pub(super) use self::{nodes::nodes, services::services, tables::dump};
@@ -38,6 +39,7 @@ pub(super) fn status(agent: &mut Agent) -> Answer<Status> {
     let underlay = state.underlay();
     let error = state.source_error();
     let cluster = state.cluster();
+    let of_engine = agent.kubernetes.as_ref().and_then(Kubernetes::note);
     Ok(Status {
         state: if problems.is_empty() { Health::Healthy } else { Health::Degraded },
         node: StatusNode {
@@ -48,7 +50,14 @@ pub(super) fn status(agent: &mut Agent) -> Answer<Status> {
             mtu: state.inner_mtu(),
         },
         problems,
-        notes: agent.health.notes().iter().cloned().chain(covering(agent)).collect(),
+        notes: agent
+            .health
+            .notes()
+            .iter()
+            .cloned()
+            .chain(covering(agent))
+            .chain(of_engine.as_ref().map(shown))
+            .collect(),
         programs: programs
             .into_iter()
             .map(|program| Program {
@@ -93,22 +102,19 @@ pub(super) fn line(agent: &Agent) -> String {
 
 /// What is wrong: with what the state says, with the kernel, with what the agent could not do.
 fn problems(agent: &Agent) -> Vec<Problem> {
-    let known = agent.state.problems();
-    let mut problems: Vec<Problem> = known
-        .iter()
-        .chain(agent.health.problems())
-        .map(|problem| Problem {
-            code: problem.code.into(),
-            message: problem.message.clone(),
-            fix: problem.fix.clone(),
-        })
-        .collect();
+    let mut known = agent.state.problems();
+    known.extend(agent.kubernetes.iter().flat_map(Kubernetes::problems));
+    let mut problems: Vec<Problem> = known.iter().chain(agent.health.problems()).map(shown).collect();
     problems.extend(agent.reconciler.error().map(|error| Problem {
         code: "datapath".into(),
         message: error.into(),
         fix: "see the agent's log; it tries again every few seconds".into(),
     }));
     problems
+}
+
+fn shown(problem: &state::Problem) -> Problem {
+    Problem { code: problem.code.into(), message: problem.message.clone(), fix: problem.fix.clone() }
 }
 
 pub(super) fn networks(agent: &Agent) -> Vec<NetworkInfo> {

@@ -133,6 +133,7 @@ fn read(cluster: &Cluster, network: &str, asked: &ServicePut) -> Answer<Service>
         ports: asked.ports.iter().map(port).collect::<Answer<_>>()?,
         endpoints: asked.endpoints.iter().map(|text| task(cluster, network, text)).collect::<Answer<_>>()?,
         label: asked.label.clone(),
+        frontends: Vec::new(),
     })
 }
 

@@ -127,7 +127,7 @@ fn read_gateways(value: &Value<'_>, network: &str, subnets: &[IpNet]) -> Result<
     Ok(gateways)
 }
 
-fn read_mtu(value: &Value<'_>, subnets: &[IpNet]) -> Result<u16, DocumentError> {
+pub(crate) fn read_mtu(value: &Value<'_>, subnets: &[IpNet]) -> Result<u16, DocumentError> {
     let mtu = value.integer(LEAST_MTU, MOST_MTU)? as u16;
     let ipv6 = subnets.iter().find(|subnet| matches!(subnet, IpNet::V6(_)));
     match ipv6 {

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The most nodes a cluster may have.
-const MOST_NODES: usize = 4096;
+const MOST_NODES: usize = overlay_common::map::MAX_VTEPS as usize;
 
 /// Reads every `[[node]]`.
 pub(super) fn read_all(root: &Table<'_>) -> Result<BTreeMap<String, Node>, DocumentError> {

@@ -126,7 +126,8 @@ impl Network {
 impl Cluster {
     /// Whether ports of the nodes lead into a network.
     pub fn is_published(&self, network: &str) -> bool {
-        self.published.values().any(|published| published.service.network() == network)
+        self.blocks.contains_key(network)
+            || self.published.values().any(|published| published.service.network() == network)
     }
 
     /// Whether each node has an endpoint of its own in a network.

@@ -5,11 +5,12 @@ mod read;
 
 use std::{
     fmt,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     ops::Bound::{Excluded, Included},
     str::FromStr,
 };
 
+use ipnet::IpNet;
 use overlay_common::MacAddr;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,11 @@ impl ServiceId {
             return Err(InvalidServiceId);
         }
         Ok(Self { network: network.to_owned(), name: name.to_owned() })
+    }
+
+    /// The identity of a Kubernetes service, named as in DNS. The API server has checked the names.
+    pub fn namespaced(network: &str, namespace: &str, name: &str) -> Self {
+        Self { network: network.to_owned(), name: format!("{name}.{namespace}") }
     }
 
     /// The name of the network.
@@ -97,6 +103,27 @@ pub struct Service {
     pub endpoints: Vec<IpAddr>,
     /// All endpoints of its network with this label are tasks of it, too.
     pub label: Option<String>,
+    /// Ports that list their tasks one by one, in place of `ports`, `endpoints` and `label`.
+    pub frontends: Vec<Frontend>,
+}
+
+/// A port of a virtual address with tasks of its own. They need not be endpoints: any address will do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Frontend {
+    /// The transport protocol.
+    pub protocol: Protocol,
+    /// The virtual address and the port.
+    pub at: SocketAddr,
+    /// The tasks for this node and its containers.
+    pub tasks: Vec<SocketAddr>,
+    /// The tasks for guests, where they differ.
+    pub guest_tasks: Option<Vec<SocketAddr>>,
+    /// Seconds for which a client stays with its task; 0 for no affinity.
+    pub affinity: u32,
+    /// The port of every node that leads here.
+    pub node_port: Option<u16>,
+    /// Further addresses whose same port leads here, for all clients or for those of a subnet.
+    pub external: Vec<(IpAddr, Option<IpNet>)>,
 }
 
 impl Service {

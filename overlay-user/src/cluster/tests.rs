@@ -246,12 +246,12 @@ fn nodes() {
         Cluster::parse("").expect_err("empty").to_string(),
         "1:1: there is no node; add a [[node]] for each host"
     );
-    let many: String = (0..4097)
+    let many: String = (0..8193)
         .map(|n| format!("[[node]]\nname = \"n{n}\"\nvtep = \"10.0.{}.{}\"\n", n / 200, n % 200 + 1))
         .collect();
     assert_eq!(
         Cluster::parse(&many).expect_err("many").to_string(),
-        "12289:1: node: there are more than 4096 nodes; remove some"
+        "24577:1: node: there are more than 8192 nodes; remove some"
     );
 }
 

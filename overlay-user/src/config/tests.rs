@@ -91,14 +91,17 @@ fn the_node_is_who_it_can_be() {
 
 #[test]
 fn engines() {
-    for engine in ["etcd", "kubernetes"] {
-        assert_eq!(
-            refused("engine = \"file\"", &format!("engine = \"{engine}\"\n[cluster.{engine}]\na = 1")),
-            format!(
-                "7:10: cluster.engine: engine \"{engine}\" is not built into this version: use \"gossip\" or \"file\""
-            )
-        );
-    }
+    assert_eq!(
+        refused("engine = \"file\"", "engine = \"etcd\"\n[cluster.etcd]\na = 1"),
+        "7:10: cluster.engine: engine \"etcd\" is not built into this version: use \"gossip\" or \"file\""
+    );
+    let kubernetes = |server| format!("engine = \"kubernetes\"\n[cluster.kubernetes]\nserver = \"{server}\"");
+    assert_eq!(
+        refused("engine = \"file\"", &kubernetes("api:6443")),
+        "9:10: cluster.kubernetes.server: \"api:6443\" is no URL; write it like \"https://10.88.0.1:6443\""
+    );
+    let config = Config::parse(&VALID.replace("engine = \"file\"", &kubernetes("https://api:6443")), "host");
+    assert_eq!(config.expect("valid").cluster.kubernetes.server.expect("a server"), "https://api:6443/");
     assert_eq!(
         refused("engine = \"file\"", "engine = \"fiel\""),
         "7:10: cluster.engine: unknown engine \"fiel\"; did you mean \"file\"?"

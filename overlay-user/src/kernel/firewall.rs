@@ -53,6 +53,8 @@ pub struct Way {
     pub host: Option<Vec<IpAddr>>,
     /// Ports of the host lead to the network's services, which see who asks and answer by this host.
     pub published: bool,
+    /// The containers are pods: they reach the host at all its addresses, and services may have tasks outside.
+    pub pods: bool,
 }
 
 /// A port of the host that leads to a container or a service.
@@ -60,12 +62,14 @@ pub struct Way {
 pub struct Translation {
     /// The protocol whose port it is.
     pub protocol: Protocol,
-    /// The host's address; none for all but loopback.
+    /// The host's address, or an external one of a pods' service; none for all of the host's but loopback.
     pub address: Option<IpAddr>,
     /// The port there.
     pub port: u16,
     /// Address and port there.
     pub to: SocketAddr,
+    /// The clients that it is for; none for all.
+    pub from: Option<IpNet>,
 }
 
 /// What tells one state of the table from another.
@@ -171,7 +175,14 @@ mod tests {
         let way = |device: &str, egress| {
             let subnets =
                 vec!["10.1.0.0/24".parse().expect("a subnet"), "fd00:1::/64".parse().expect("a subnet")];
-            let ways = vec![Way { device: device.to_owned(), subnets, egress, host: None, published: false }];
+            let ways = vec![Way {
+                device: device.to_owned(),
+                subnets,
+                egress,
+                host: None,
+                published: false,
+                pods: false,
+            }];
             Rules { ways, translations: vec![] }.fingerprint().expect("there are rules")
         };
         assert_eq!(way("ov-blue", true), way("ov-blue", true));

@@ -10,6 +10,7 @@ pub mod decoders;
 mod ethtool;
 pub(super) mod generic;
 pub mod headroom;
+pub mod host_routes;
 pub mod links;
 pub mod routes;
 pub mod socket;

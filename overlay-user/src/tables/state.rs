@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod bind;
+mod blocks;
 mod desired;
 mod encryption;
 mod listeners;
@@ -65,7 +66,7 @@ pub struct State {
     askable: Counts,
     /// The networks that have services.
     served: BTreeSet<String>,
-    /// The networks that are joined with one of those.
+    /// The networks whose gateway leads to services: of a joined network, or outside their blocks.
     beside_served: BTreeSet<String>,
     /// The networks that ports of the nodes lead into.
     published: BTreeSet<String>,
@@ -191,13 +192,15 @@ impl State {
             [(one, other), (other, one)]
         });
         let beside = routes.filter(|(_, other)| self.served.contains(*other));
-        self.beside_served = beside.map(|(one, _)| one.to_owned()).collect();
+        self.beside_served =
+            beside.map(|(one, _)| one.to_owned()).chain(cluster.blocks.keys().cloned()).collect();
     }
 
     /// The networks that ports of the nodes lead into.
     fn networks_published(&self) -> BTreeSet<String> {
         let published = self.cluster.iter().flat_map(|cluster| cluster.published.values());
-        published.map(|published| published.service.network().to_owned()).collect()
+        let of_blocks = self.cluster.iter().flat_map(|cluster| cluster.blocks.keys().cloned());
+        published.map(|published| published.service.network().to_owned()).chain(of_blocks).collect()
     }
 
     /// This node's name in the cluster.

@@ -26,6 +26,9 @@ const DOUBTS: u32 = 3;
 /// After so many rounds without any answer a way is blocked.
 const SILENT: u32 = 8;
 
+/// Ways that are probed at once. Answers from thousands would overflow the socket, and count as lost.
+const AT_ONCE: usize = 64;
+
 /// A kind of packet that tests a way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Packet {
@@ -266,7 +269,12 @@ impl<K: Ord + Copy> Ways<K> {
             let key = *key;
             lengths.into_iter().map(Packet::Long).chain(summed).map(move |packet| (key, packet))
         };
-        self.0.iter_mut().flat_map(of_way).collect()
+        let is_running = |(_, way): &(&K, &mut Way)| way.is_open || way.is_hurried;
+        let due = self.0.iter_mut().filter(|entry| is_running(entry) || entry.1.due <= now);
+        let (running, mut waiting): (Vec<_>, Vec<_>) = due.partition(is_running);
+        waiting.sort_by_key(|(_, way)| way.due);
+        waiting.truncate(AT_ONCE.saturating_sub(running.len()));
+        running.into_iter().chain(waiting).flat_map(of_way).collect()
     }
 
     /// The results for all of them.

@@ -166,7 +166,7 @@ fn services(ebpf: &mut Ebpf) -> Result<()> {
             Family::V4 => IpAddr::from(station.v4).into(),
             Family::V6 => IpAddr::from(station.v6).into(),
         };
-        let key = TaskKey { vip: ip(&SERVICE), vni: VNI, index: 0 };
+        let key = TaskKey::new(VipKey::all(VNI, ip(&SERVICE)), 0);
         tasks.insert(key, Task::new(ip(&REMOTE), REMOTE.mac), 0)?;
         for (vip, count) in [(SERVICE, 1), (EMPTY, 0)] {
             vips.insert(VipKey::all(VNI, ip(&vip)), Vip::new(count, [0; 2]), 0)?;

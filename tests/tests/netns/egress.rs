@@ -2,7 +2,8 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    sync::mpsc,
     thread,
     time::Duration,
 };
@@ -145,4 +146,35 @@ fn without_its_rules_nobody_gets_in_and_the_host_answers_no_container() {
     host.hold_agent(false).expect("free");
     assert!(before.since(host).count("spoofed_ip", BLUE) >= 2, "the programs let nothing in");
     wait_for("the rules again", FOLLOWED, gets_out);
+}
+
+#[test]
+fn the_way_out_stays_open_while_an_agent_starts() {
+    let (mut lab, outside) = lab("egressstart");
+    lab.hosts[0].netns.sysctl("net/ipv4/ip_forward", "1").expect("set");
+    serve(&outside, SERVER[0]);
+    let gets_out =
+        |lab: &Lab| ask(&container(lab, "c1").netns, SERVER[0]).is_ok_and(|seen| seen == "10.88.0.1");
+    wait_for("the way out", FOLLOWED, || gets_out(&lab));
+    let restart = |lab: &mut Lab| {
+        lab.hosts[0].stop_agent().expect("stopped");
+        lab.hosts[0].start_agent().expect("started");
+        wait_for("an audit", FOLLOWED, || lab.hosts[0].status().expect("an answer")["audit"]["runs"] != 0);
+    };
+    let before = Drops::read(&lab.hosts[0]);
+    let socket =
+        container(&lab, "c1").netns.enter(|| UdpSocket::bind("0.0.0.0:0")).expect("inside").expect("bound");
+    thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(Duration::from_micros(200)) == Err(mpsc::RecvTimeoutError::Timeout) {
+                socket.send_to(b"out", (SERVER[0], PORT)).expect("sent");
+            }
+        });
+        restart(&mut lab);
+    });
+    assert_eq!(before.since(&lab.hosts[0]).count("not_routed", BLUE), 0);
+    lab.write_cluster_text("[[node").expect("written");
+    restart(&mut lab);
+    assert!(gets_out(&lab), "an agent without a cluster has removed the rules");
 }

@@ -98,7 +98,7 @@ fn device(network: u8) -> &'static str {
 fn way(network: u8, egress: bool, host: Option<Vec<IpAddr>>) -> Way {
     let subnets = [format!("10.9.{network}.0/24"), format!("fd09:{network}::/64")];
     let subnets = subnets.iter().map(|subnet| subnet.parse().expect("a subnet")).collect();
-    Way { device: device(network).to_owned(), subnets, egress, host, published: false }
+    Way { device: device(network).to_owned(), subnets, egress, host, published: false, pods: false }
 }
 
 /// Tells whoever connects who answers, and under which address he came, until the test ends.
@@ -191,14 +191,20 @@ fn a_published_port_leads_to_its_container() {
     let tcp = |port, to| Translation {
         protocol: Protocol::Tcp,
         address: None,
+        from: None,
         port,
         to: SocketAddr::new(to, PORT),
     };
     let mut published: Vec<_> = addresses(BLUE, PEER).map(|ip| tcp(to_blue, ip)).into();
     published.extend(addresses(RED, PEER).map(|ip| tcp(to_red, ip)));
     published.push(Translation { address: Some(at_host[0]), ..tcp(at_one, addresses(BLUE, PEER)[0]) });
-    let udp =
-        |ip| Translation { protocol: Protocol::Udp, address: None, port: WHO, to: SocketAddr::new(ip, WHO) };
+    let udp = |ip| Translation {
+        protocol: Protocol::Udp,
+        address: None,
+        from: None,
+        port: WHO,
+        to: SocketAddr::new(ip, WHO),
+    };
     published.extend(addresses(BLUE, PEER).map(udp));
     assert_eq!(ask(outside, at_host, to_blue), said("host", addresses(OUTSIDE, PEER)), "without rules");
     site.install(&Rules {
@@ -245,7 +251,7 @@ fn whatever_another_changes_in_the_table_shows() {
     let site = Site::new("fwtable");
     let installed = || site.host.enter(firewall::installed).expect("inside").expect("read");
     let [v4, v6] = addresses(BLUE, PEER).map(|ip| SocketAddr::new(ip, PORT));
-    let lead = |protocol, to| Translation { protocol, address: None, port: PORT, to };
+    let lead = |protocol, to| Translation { protocol, address: None, from: None, port: PORT, to };
     let rules = Rules {
         ways: vec![way(BLUE, true, Some(addresses(BLUE, HOST).to_vec())), way(RED, false, None)],
         translations: vec![lead(Protocol::Tcp, v4), lead(Protocol::Udp, v6), lead(Protocol::Sctp, v4)],
@@ -304,6 +310,7 @@ fn thousands_of_ports_are_installed_at_once() {
     let lead = |port| Translation {
         protocol: Protocol::Tcp,
         address: None,
+        from: None,
         port,
         to: SocketAddr::new(addresses(BLUE, PEER)[0], PORT),
     };
@@ -356,7 +363,7 @@ fn a_client_that_goes_on_sending_meets_a_port_that_was_published_since() {
     site.install(&Rules { ways: ways.clone(), translations: vec![] });
     assert!(!is_answered(), "nobody listens there");
     let to = SocketAddr::new(addresses(BLUE, PEER)[0], WHO);
-    let port = Translation { protocol: Protocol::Udp, address: None, port: WHO, to };
+    let port = Translation { protocol: Protocol::Udp, address: None, from: None, port: WHO, to };
     site.install(&Rules { ways, translations: vec![port] });
     assert!(!is_answered(), "the control: its flow is known");
     let forget = |port: u16| site.host.enter(|| firewall::forget(&[port].into())).expect("inside");

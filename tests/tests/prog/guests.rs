@@ -22,16 +22,16 @@ use crate::services::{self, SERVICE};
 /// Somebody outside, by whom the frames come that the host sends on for him, and the network's gateway.
 const CLIENT: (Ipv4Addr, Ipv6Addr) =
     (Ipv4Addr::new(203, 0, 113, 7), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 7));
-const GATEWAY: Station = overlay_lab::scene::station(254);
+pub(crate) const GATEWAY: Station = overlay_lab::scene::station(254);
 
 /// The client's frames from a station.
-const fn client(by: &Station) -> Station {
+pub(crate) const fn client(by: &Station) -> Station {
     Station { mac: by.mac, v4: CLIENT.0, v6: CLIENT.1 }
 }
 
 /// The scene with a service of these tasks that ports of the nodes lead to. The port under test is the host's, or a
 /// container's.
-fn kernel(tasks: &[Station], is_host: bool) -> Kernel {
+pub(crate) fn kernel(tasks: &[Station], is_host: bool) -> Kernel {
     let mut kernel = services::kernel(tasks);
     kernel.set_port(&port(&[], if is_host { Port::GUESTS } else { 0 }));
     let host = if is_host { Fdb::HOST } else { 0 };
@@ -43,7 +43,7 @@ fn kernel(tasks: &[Station], is_host: bool) -> Kernel {
 }
 
 /// A TCP segment over IPv6; `syn` asks for a connection.
-fn tcp_v6(from: &Station, to: &Station, ports: (u16, u16), syn: bool) -> Vec<u8> {
+pub(crate) fn tcp_v6(from: &Station, to: &Station, ports: (u16, u16), syn: bool) -> Vec<u8> {
     let builder = PacketBuilder::ethernet2(from.mac.octets(), to.mac.octets())
         .ipv6(from.v6.octets(), to.v6.octets(), 64)
         .tcp(ports.0, ports.1, 1000, 4000);
@@ -54,7 +54,7 @@ fn tcp_v6(from: &Station, to: &Station, ports: (u16, u16), syn: bool) -> Vec<u8>
 }
 
 /// A frame that the host sends on, with this mark.
-fn marked(kernel: &Kernel, frame: &[u8], mark: u32) -> Outcome {
+pub(crate) fn marked(kernel: &Kernel, frame: &[u8], mark: u32) -> Outcome {
     kernel.run_with(Hook::FromContainer, frame, Meta { mark, ..Meta::default() })
 }
 

@@ -20,6 +20,7 @@ mod guests;
 mod nd;
 mod nd_claims;
 mod object;
+mod pods;
 mod probe;
 mod random;
 mod reasons;

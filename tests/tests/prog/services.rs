@@ -35,7 +35,7 @@ pub(crate) fn set_tasks(kernel: &mut Kernel, tasks: &[Station]) {
         kernel.vips.insert(VipKey::all(VNI, vip.into()), Vip::new(count, [0; 2]), 0).expect("VIPS");
         for (index, task) in (0..).zip(tasks) {
             let ip: IpAddr = if vip.is_ipv4() { task.v4.into() } else { task.v6.into() };
-            let key = TaskKey { vip: vip.into(), vni: VNI, index };
+            let key = TaskKey::new(VipKey::all(VNI, vip.into()), index);
             kernel.tasks.insert(key, Task::new(ip.into(), task.mac), 0).expect("TASKS");
         }
     }

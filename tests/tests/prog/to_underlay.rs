@@ -140,7 +140,7 @@ fn with_the_mark_it_passes() {
         for place in [0, 1, 77, MAX_VTEPS - 1] {
             assert_eq!(run(to_vtep(place)), (Verdict::Pass, BTreeMap::new()), "place {place}");
         }
-        let beside = [UNDERLAY_MARK - 1, UNDERLAY_MARK + 2 * MAX_VTEPS, !UNDERLAY_MARK];
+        let beside = [UNDERLAY_MARK - 1, UNDERLAY_MARK + 0x2000, !UNDERLAY_MARK];
         for other in [1, 0x4000, 0x8000, u32::MAX].into_iter().chain(beside) {
             assert_eq!(run(other), dropped(VNI), "mark {other:x}");
         }

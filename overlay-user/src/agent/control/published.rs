@@ -85,7 +85,7 @@ pub(super) async fn create(handle: &Handle, create: PublishedCreate) -> Answer<P
         let check = handle.0.lock().await.check_port(at, &to);
         check.map_err(|why| Refusal::conflict(why.to_string()))?;
     }
-    let Some(gossip) = handle.gossip().await else {
+    let Some(gossip) = handle.editor().await? else {
         let agent = handle.0.lock().await;
         let line = agent.state.cluster().map(|cluster| line(cluster, at, &to)).transpose()?;
         return Err(Refusal::conflict(format!(
@@ -108,7 +108,7 @@ pub(super) async fn create(handle: &Handle, create: PublishedCreate) -> Answer<P
 pub(super) async fn delete(handle: &Handle, id: &str) -> Answer<()> {
     let at: NodePort =
         id.parse().map_err(|error: crate::cluster::InvalidPort| Refusal::not_found(error.to_string()))?;
-    if let Some(gossip) = handle.gossip().await {
+    if let Some(gossip) = handle.editor().await? {
         gossip.unpublish_port(at).await.map_err(refusal)?;
         return handle.follow().await;
     }

@@ -36,7 +36,7 @@ pub(super) async fn create(handle: &Handle, create: RouteCreate) -> Answer<Route
     // As people call them.
     let [one, other] = create.networks;
     let (one, other) = (handle.network(one).await?.name, handle.network(other).await?.name);
-    let Some(gossip) = handle.gossip().await else {
+    let Some(gossip) = handle.editor().await? else {
         let agent = handle.0.lock().await;
         let line = agent.state.cluster().map(|cluster| line(cluster, &one, &other)).transpose()?;
         return Err(Refusal::conflict(format!(
@@ -65,7 +65,7 @@ pub(super) async fn delete(handle: &Handle, id: &str) -> Answer<()> {
     }
     let [one, other] = names;
     let route = Route::new(&one, &other);
-    if let Some(gossip) = handle.gossip().await {
+    if let Some(gossip) = handle.editor().await? {
         gossip.delete_route(&route).await.map_err(refusal)?;
         return handle.follow().await;
     }

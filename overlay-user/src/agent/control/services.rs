@@ -33,7 +33,7 @@ pub(super) async fn show(handle: &Handle, id: &str) -> Answer<ServiceInfo> {
 pub(super) async fn create(handle: &Handle, create: ServiceCreate) -> Answer<ServiceInfo> {
     // As people call it.
     let create = ServiceCreate { network: handle.network(create.network).await?.name, ..create };
-    if let Some(gossip) = handle.gossip().await {
+    if let Some(gossip) = handle.editor().await? {
         let id = services::create(&gossip, create).await?;
         handle.follow().await?;
         return show(handle, &id.to_string()).await;
@@ -56,7 +56,7 @@ pub(super) async fn put(handle: &Handle, id: &str, put: &ServicePut) -> Answer<S
 /// Deletes a service.
 pub(super) async fn delete(handle: &Handle, id: &str) -> Answer<()> {
     let id = show(handle, id).await?.id;
-    let Some(gossip) = handle.gossip().await else {
+    let Some(gossip) = handle.editor().await? else {
         return Err(Refusal::conflict(format!(
             "engine \"file\" is read-only; to delete service {id}, remove it from the cluster file"
         )));

@@ -99,7 +99,7 @@ impl EndpointPort {
         let families = [first(true), first(false)].into_iter().flatten();
         families.filter(move |ip| address.is_none_or(|at| at.is_ipv4() == ip.is_ipv4())).map(move |ip| {
             let address = address.filter(|at| !at.is_unspecified());
-            Translation { protocol, address, port, to: SocketAddr::new(ip, target) }
+            Translation { protocol, address, port, to: SocketAddr::new(ip, target), from: None }
         })
     }
 }

@@ -66,7 +66,7 @@ struct Place {
 
 impl Place {
     fn of(translation: &Translation) -> Self {
-        let Translation { protocol, address, port, to } = *translation;
+        let Translation { protocol, address, port, to, .. } = *translation;
         let all: IpAddr =
             if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         Self { protocol, port, ip: address.unwrap_or(all) }
@@ -204,7 +204,7 @@ mod tests {
     fn port(port: u16, to: Destination, address: Option<IpAddr>) -> HostPort {
         let targets = ["10.1.0.2:80", "[fd00::2]:80"].map(|to| to.parse::<SocketAddr>().expect("an address"));
         let targets = targets.into_iter().filter(|to| address.is_none_or(|at| at.is_ipv4() == to.is_ipv4()));
-        let translation = |to| Translation { protocol: Protocol::Tcp, address, port, to };
+        let translation = |to| Translation { protocol: Protocol::Tcp, address, port, to, from: None };
         let at = NodePort { port, protocol: Protocol::Tcp };
         HostPort { at, to, translations: targets.map(translation).collect() }
     }

@@ -1,11 +1,14 @@
 //! Services, as the API shows them.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use super::Agent;
 use crate::{
     api::types::{PortInfo, ServiceInfo, TaskInfo, TaskState},
-    cluster::{Cluster, Endpoint, EndpointId, Service, ServiceId},
+    cluster::{Cluster, Endpoint, EndpointId, Frontend, Service, ServiceId, ServicePort},
     gossip::membership::{
         record::{Key, Record},
         resolve::Conflict,
@@ -55,12 +58,51 @@ fn info(
         network: id.network().to_owned(),
         name: id.name().to_owned(),
         vips: service.vips.iter().map(ToString::to_string).collect(),
-        ports: service.ports.iter().map(PortInfo::from).collect(),
+        ports: service.ports.iter().chain(&listed_ports(service)).map(PortInfo::from).collect(),
         label: service.label.clone(),
-        tasks: tasks.chain(absent).collect(),
+        tasks: tasks.chain(absent).chain(listed_tasks(agent, cluster, (id, service), flows)).collect(),
         rev: 0,
         why: None,
     }
+}
+
+/// The ports of a service's frontends, each with the port of its first task.
+fn listed_ports(service: &Service) -> BTreeSet<ServicePort> {
+    let port = |Frontend { protocol, at, tasks, .. }: &Frontend| ServicePort {
+        protocol: *protocol,
+        port: at.port(),
+        target: tasks.first().unwrap_or(at).port(),
+    };
+    service.frontends.iter().map(port).collect()
+}
+
+/// The tasks of a service's frontends. Only those on this node are known as endpoints.
+fn listed_tasks(
+    agent: &Agent,
+    cluster: &Cluster,
+    (id, service): (&ServiceId, &Service),
+    flows: &Flows,
+) -> Vec<TaskInfo> {
+    let Some(network) = cluster.networks.get(id.network()) else { return Vec::new() };
+    let mut ways = BTreeSet::new();
+    for Frontend { at, tasks, guest_tasks, .. } in &service.frontends {
+        ways.extend(tasks.iter().chain(guest_tasks.iter().flatten()).map(|task| (at.ip(), task.ip())));
+    }
+    let info = |(vip, ip): (IpAddr, IpAddr)| {
+        let here = network.subnet_of(ip).map(|_| cluster.endpoint_at(id.network(), ip));
+        TaskInfo {
+            ip: ip.to_string(),
+            endpoint: here.flatten().map(|(id, _)| id.to_string()),
+            node: here.map(|_| agent.state.node_name().to_owned()),
+            state: match here {
+                Some(Some(_)) => TaskState::Ready,
+                Some(None) => TaskState::Absent,
+                None => TaskState::Remote,
+            },
+            flows: flows.get(&(network.vni, vip, ip)).copied().unwrap_or_default(),
+        }
+    };
+    ways.into_iter().map(info).collect()
 }
 
 fn task_info(

@@ -37,6 +37,7 @@ pub(in crate::cluster) fn read_all<'n>(
                 .get("endpoints")
                 .map_or(Ok(Vec::new()), |value| stations.read(&value, network))?,
             label: table.get("label").map(|value| name::read(&value, true)).transpose()?,
+            frontends: Vec::new(),
         };
         services.insert(id, service);
     }

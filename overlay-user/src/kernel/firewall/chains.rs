@@ -20,6 +20,8 @@ pub(super) const FORWARD: &str = "forward";
 pub(super) const POSTROUTING: &str = "postrouting";
 /// The chain that leads ports of the host to containers.
 pub(super) const PUBLISHED: &str = "published";
+/// The comment of the rules for services whose tasks are no pods.
+const TASK_OUTSIDE: &str = "a task outside";
 /// What a host calls itself.
 const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
 
@@ -48,9 +50,10 @@ pub(super) fn chains(Rules { ways, translations }: &Rules) -> Vec<Chain> {
     let chain = |name, base, rules| Chain { name, base, rules };
     let (ports, devices) = (!translations.is_empty(), !ways.is_empty());
     let (out, marks) = (postrouting(ways, ports), marks(ways));
+    let arriving = arriving(ways, translations);
     let chains = [
-        (ports, chain("prerouting", base("nat", InetHookNumber::PreRouting, -100), vec![to_host()])),
-        (ports, chain("output", base("nat", InetHookNumber::LocalOut, -100), output())),
+        (ports, chain("prerouting", base("nat", InetHookNumber::PreRouting, -100), arriving.clone())),
+        (ports, chain("output", base("nat", InetHookNumber::LocalOut, -100), output(arriving))),
         (devices, chain("input", base("filter", InetHookNumber::LocalIn, 0), input(ways))),
         (devices, chain(FORWARD, base("filter", InetHookNumber::Forward, -1), forward(ways))),
         (!marks.is_empty(), chain("marks", base("filter", InetHookNumber::PostRouting, 0), marks)),
@@ -62,19 +65,22 @@ pub(super) fn chains(Rules { ways, translations }: &Rules) -> Vec<Chain> {
 }
 
 /// Translates packets to the host's published ports.
-fn to_host() -> Rule {
-    Rule::new("to this host").destined_for_host().go_to(PUBLISHED)
+fn arriving(ways: &[Way], translations: &[Translation]) -> Vec<Rule> {
+    // A load balancer sends to a service's external address, which no host has.
+    let has_pods = ways.iter().any(|way| way.pods);
+    let external = translations.iter().filter(|port| has_pods && port.address.is_some()).map(lead);
+    external.chain([Rule::new("to this host").destined_for_host().go_to(PUBLISHED)]).collect()
 }
 
 /// What the host sends to itself. From its loopback addresses nothing gets to a container (`__mkroute_output`), so what
 /// listens there stays reachable.
-fn output() -> Vec<Rule> {
+fn output(arriving: Vec<Rule>) -> Vec<Rule> {
     let loopback = Rule::new("loopback");
-    vec![
+    let own = [
         loopback.clone().within(End::Destination, IpNet::V4(LOOPBACK)).pass(),
         loopback.destined_for(IpAddr::V6(Ipv6Addr::LOCALHOST)).pass(),
-        to_host(),
-    ]
+    ];
+    own.into_iter().chain(arriving).collect()
 }
 
 /// Leads a port to its container.
@@ -82,6 +88,7 @@ pub(super) fn lead(port: &Translation) -> Rule {
     let rule = Rule::new("published").port(port.protocol, port.port);
     // `nat` itself leaves packets of the other family alone (`nft_nat_inet_eval`).
     let rule = if let Some(address) = port.address { rule.destined_for(address) } else { rule };
+    let rule = if let Some(clients) = port.from { rule.within(End::Source, clients) } else { rule };
     rule.translate_to(port.to)
 }
 
@@ -93,7 +100,10 @@ fn input(ways: &[Way]) -> Vec<Rule> {
             .map(|ip| Rule::new("the host in the network").comes_by(&way.device).destined_for(*ip).pass())
     });
     let first = [known(), Rule::new("neighbours").discovers_neighbours().pass()];
-    let others = ways.iter().map(|way| Rule::new("the host elsewhere").comes_by(&way.device).drop_counted());
+    let others = ways.iter().map(|way| {
+        let rule = Rule::new("the host elsewhere").comes_by(&way.device);
+        if way.pods { rule.pass() } else { rule.drop_counted() }
+    });
     first.into_iter().chain(hosts).chain(others).collect()
 }
 
@@ -106,8 +116,10 @@ fn forward(ways: &[Way]) -> Vec<Rule> {
         let pass = move |subnet: &IpNet| rule.clone().within(End::Source, *subnet).pass();
         way.subnets.iter().flat_map(move |subnet| [outcome::begins(way, subnet), pass(subnet)])
     });
+    let returned =
+        of_pods(ways).map(|way| Rule::new(TASK_OUTSIDE).comes_by(&way.device).state(State::New).pass());
     let others = ways.iter().map(|way| Rule::new("no way out").comes_by(&way.device).drop_counted());
-    [known()].into_iter().chain(inward).chain(out).chain(others).collect()
+    [known()].into_iter().chain(inward).chain(out).chain(returned).chain(others).collect()
 }
 
 /// What begins a connection to a container.
@@ -131,7 +143,22 @@ fn postrouting(ways: &[Way], are_published: bool) -> Vec<Rule> {
         let rule = Rule::new(outcome::LEFT).comes_by(&way.device).leaves_not_by(&way.device);
         way.subnets.iter().map(move |subnet| rule.clone().within(End::Source, *subnet).counted().masquerade())
     });
-    out.chain(ways.iter().filter(|_| are_published).map(back)).collect()
+    let out = out.chain(of_pods(ways).flat_map(to_tasks_outside));
+    // Other tables lead ports to pods, too: those of kube-proxy and portmap.
+    out.chain(ways.iter().filter(|way| are_published || way.pods).map(back)).collect()
+}
+
+/// Masquerades the flows of the host and its guests to tasks that are no pods. The programs return those to the host from
+/// the virtual address. Where kube-proxy translates them first, they are from the host's address among the pods.
+fn to_tasks_outside(way: &Way) -> impl Iterator<Item = Rule> {
+    let rule = Rule::new(TASK_OUTSIDE).leaves_not_by(&way.device);
+    let returned = rule.clone().comes_by(&way.device);
+    let proxied = move |ip: &IpAddr| rule.clone().within(End::Source, (*ip).into()).was_translated();
+    [returned].into_iter().chain(way.host.iter().flatten().map(proxied)).map(Rule::masquerade)
+}
+
+fn of_pods(ways: &[Way]) -> impl Iterator<Item = &Way> {
+    ways.iter().filter(|way| way.pods)
 }
 
 /// Marks what leaves for containers from outside. The kernel programs let nothing else from there into a network: so nobody
@@ -175,6 +202,7 @@ mod tests {
             egress,
             host: None,
             published: false,
+            pods: false,
         }
     }
 
@@ -185,7 +213,7 @@ mod tests {
     #[test]
     fn only_what_is_asked_for_has_a_chain() {
         let to = "10.1.0.2:80".parse().expect("a socket address");
-        let port = Translation { protocol: Protocol::Tcp, address: None, port: 8080, to };
+        let port = Translation { protocol: Protocol::Tcp, address: None, port: 8080, to, from: None };
         assert_eq!(names(vec![], vec![]), [""; 0]);
         assert_eq!(names(vec![way(false)], vec![]), ["input", "forward", "inward"]);
         assert_eq!(names(vec![way(true)], vec![]), ["input", "forward", "marks", "postrouting", "inward"]);

@@ -30,8 +30,8 @@ use std::{
     net::IpAddr,
 };
 
-/// Marks the neighbours that we installed (`NDA_PROTOCOL`); nothing else uses this number.
-const OUR_PROTOCOL: RouteProtocol = RouteProtocol::Other(79);
+/// Marks the neighbours (`NDA_PROTOCOL`) and routes that we installed; nothing else uses this number.
+pub(super) const OUR_PROTOCOL: RouteProtocol = RouteProtocol::Other(79);
 
 /// `gc_thresh1`, as the kernel has it unless somebody sets another.
 const GC_THRESHOLD: usize = 128;
@@ -269,7 +269,7 @@ fn mtu_of(metric: &RouteMetric) -> Option<u16> {
     u16::try_from(*mtu).ok().filter(|mtu| *mtu > 0)
 }
 
-fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
+pub(super) fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(ip) = address {
         Some((*ip).into())
     } else if let RouteAddress::Inet6(ip) = address {

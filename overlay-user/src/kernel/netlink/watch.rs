@@ -1,6 +1,7 @@
 //! `Watch`: tells when the kernel's network configuration changed.
 
 use super::{
+    host_routes::HostRoute,
     routes::{NeighbourKey, neighbour_of},
     socket::{Messages, RtnlError, subscribe},
 };
@@ -94,7 +95,7 @@ impl Watch {
                 true
             })
         } else {
-            true
+            HostRoute::read(&message).is_none()
         };
         if matters {
             self.due.get_or_insert_with(|| Instant::now() + DEBOUNCE);

@@ -58,7 +58,7 @@ fn port(number: u32, source: u8) -> Port {
 fn routes<'n>(pairs: impl Iterator<Item = &'n (u32, u8)>) -> BTreeMap<(Vni, IpNet), Route> {
     let route = |(from, to): &(u32, u8)| {
         let subnet = IpNet::new_assert([10, *to, 0, 0].into(), 16);
-        ((vni(*from), subnet), Route { vni: vni(u32::from(*to)), gateway: mac(*to), next: None })
+        ((vni(*from), subnet), Route { vni: vni(u32::from(*to)), gateway: mac(*to), next: None, block: 0 })
     };
     pairs.map(route).collect()
 }
@@ -118,7 +118,7 @@ fn tables() -> impl Strategy<Value = Tables> {
             let services = fdb.iter().filter(is_service).filter(|((n, _), _)| net(n));
             let vips = services.map(|((n, m), (_, encrypted))| {
                 let tasks = if *encrypted { vec![(vtep(1), mac(1))] } else { Vec::new() };
-                ((vni(*n), vtep(*m)), Vip { ports: Vec::new(), tasks })
+                ((vni(*n), vtep(*m)), Vip { tasks, ..Vip::default() })
             });
             let vips = vips.collect();
             let fdb = fdb

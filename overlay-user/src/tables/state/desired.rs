@@ -193,12 +193,15 @@ impl Tables {
     /// Adds the virtual addresses of a service, and the tasks behind each: those that have an address of its family.
     pub(super) fn add_service(&mut self, cluster: &Cluster, (id, service): (&ServiceId, &Service)) {
         let Some(network) = cluster.networks.get(id.network()) else { return };
+        if let Some(blocks) = cluster.blocks.get(&network.name) {
+            return self.add_frontends(network, blocks, service);
+        }
         let tasks = cluster.tasks(id, service);
         for vip in &service.vips {
             let address =
                 |endpoint: &Endpoint| endpoint.ips.iter().copied().find(|ip| ip.is_ipv4() == vip.is_ipv4());
             let behind = tasks.iter().filter_map(|(_, task)| Some((address(task)?, task.mac)));
-            let entry = Vip { ports: service.ports.clone(), tasks: behind.collect() };
+            let entry = Vip { ports: service.ports.clone(), tasks: behind.collect(), ..Vip::default() };
             let (mac, named) = (vip_mac(*vip), !service.ports.is_empty());
             let answers = Answers { ipv4: vip.is_ipv4(), link_local: false };
             if vip.is_ipv6() {

@@ -101,9 +101,10 @@ impl State {
                 self.add_member(&mut tables, cluster, underlay, (network, node));
             }
         }
-        // Any of them may be a task.
+        // Any of them may be a task, unless the services list their tasks by themselves.
+        let has_tasks = |name: &str| self.served.contains(name) && !cluster.blocks.contains_key(name);
         let networks: BTreeSet<&ArcStr> = touched.members.iter().map(|(network, _)| network).collect();
-        for name in networks.into_iter().filter(|name| self.served.contains(name.as_str())) {
+        for name in networks.into_iter().filter(|name| has_tasks(name)) {
             let of_network = cluster.services.iter().filter(|(id, _)| id.network() == name);
             of_network.for_each(|entry| tables.add_service(cluster, entry));
         }

@@ -32,6 +32,9 @@ impl State {
             // So an address there that nobody has is nobody's outside either.
             tables.add_route(network, network);
             self.add_way_out(tables, network);
+            if let Some(blocks) = cluster.blocks.get(&network.name) {
+                tables.add_blocks(network, blocks);
+            }
         }
         for route in &cluster.routes {
             if let [Some(one), Some(other)] = route.names().map(|name| cluster.networks.get(name)) {
@@ -47,7 +50,7 @@ impl State {
         let own =
             self.ports.iter().find(|(id, side)| side.behind == Behind::Host && id.network() == network.name);
         let Some((own, _)) = own else { return };
-        let route = Route { vni: network.vni, gateway, next: Some(own.mac()) };
+        let route = Route { vni: network.vni, gateway, next: Some(own.mac()), block: 0 };
         let everywhere = [
             (self.outward.v4, IpNet::new_assert(Ipv4Addr::UNSPECIFIED.into(), 0)),
             (self.outward.v6, IpNet::new_assert(Ipv6Addr::UNSPECIFIED.into(), 0)),
@@ -62,7 +65,7 @@ impl Tables {
     /// Leads from a network to the subnets of another, or to its own.
     fn add_route(&mut self, from: &Network, to: &Network) {
         if let (Some(_), Some(gateway)) = (from.gateway_mac(), to.gateway_mac()) {
-            let route = Route { vni: to.vni, gateway, next: None };
+            let route = Route { vni: to.vni, gateway, next: None, block: 0 };
             self.routes.extend(to.subnets.iter().map(|subnet| ((from.vni, subnet.trunc()), route)));
         }
     }

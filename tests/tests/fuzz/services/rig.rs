@@ -65,7 +65,7 @@ impl Rig {
         for vip in [service.vip.v4.into(), std::net::IpAddr::from(service.vip.v6)] {
             let ip = |task: &overlay_lab::scene::Station| super::world::ip_like(task, vip);
             for (index, task) in (0..).zip(&service.tasks) {
-                let key = TaskKey { vip: vip.into(), vni: VNI, index };
+                let key = TaskKey::new(VipKey::all(VNI, vip.into()), index);
                 self.kernel.tasks.insert(key, Task::new(ip(task).into(), task.mac), 0).expect("TASKS");
             }
             let all = VipKey::all(VNI, vip.into());

@@ -95,6 +95,7 @@ impl TryFrom<Written> for ServiceDefinition {
             ports: written.ports.iter().map(port).collect::<Result<_, _>>()?,
             endpoints,
             label: written.label,
+            frontends: Vec::new(),
         };
         Ok(Self::new(written.vni, service))
     }
@@ -147,7 +148,7 @@ mod tests {
 
     fn record(endpoints: Vec<IpAddr>, ports: Vec<ServicePort>) -> Record {
         let vips = vec!["10.1.0.9".parse().expect("an address"), "fd00:1::9".parse().expect("an address")];
-        let service = Service { vips, ports, endpoints, label: Some("l".repeat(63)) };
+        let service = Service { vips, ports, endpoints, label: Some("l".repeat(63)), ..Service::default() };
         Record::Service(ServiceRecord {
             stamp: Stamp { count: 1 << 62, node: "n".repeat(63) },
             rev: u64::MAX,

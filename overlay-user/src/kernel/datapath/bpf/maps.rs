@@ -224,14 +224,11 @@ impl Maps {
 
     fn set_vtep(&mut self, addr: IpAddr, vtep: &crate::tables::Vtep) -> Result<(), DatapathError> {
         let node = self.node()?.ok_or_else(|| unsupported("a VTEP before the node itself"))?;
-        let taken: std::collections::BTreeSet<_> = self.places.values().copied().collect();
         let place = match self.places.get(&addr) {
             Some(place) => *place,
             // The first free place. One that was freed was freed by an earlier plan, after the last FDB entry
             // that named it: no program still holds its number.
-            None => (0..MAX_VTEPS)
-                .find(|place| !taken.contains(place))
-                .ok_or(DatapathError::Full { map: "VTEPS" })?,
+            None => self.free_place().ok_or(DatapathError::Full { map: "VTEPS" })?,
         };
         self.vteps.set(place, codec::vtep(&node, addr, vtep), ANY).map_err(on_map("VTEPS"))?;
         self.places.insert(addr, place);
@@ -242,6 +239,12 @@ impl Maps {
             put(&mut self.members, "MEMBERS", MemberKey::new(0, own.into()), codec::CLUSTER)?;
         }
         former.map_or(Ok(()), |former| self.forget_node(former))
+    }
+
+    fn free_place(&self) -> Option<u32> {
+        let end = self.addrs.last_key_value().map_or(0, |(last, _)| last + 1);
+        let first = if self.addrs.len() == end as usize { end } else { 0 };
+        (first..MAX_VTEPS).find(|place| !self.addrs.contains_key(place))
     }
 
     fn delete_vtep(&mut self, addr: IpAddr) -> Result<(), DatapathError> {

@@ -40,18 +40,18 @@ impl Maps {
     }
 
     pub(super) fn set_route(&mut self, vni: Vni, subnet: IpNet, route: Route) -> Result<(), DatapathError> {
-        let value = self.value(route)?;
+        let value = self.route_value(route)?;
         self.routes.insert(&key(vni, subnet), value, 0).map_err(full_or_failed(NAME))
     }
 
-    fn value(&self, Route { vni, gateway, next }: Route) -> Result<map::Route, DatapathError> {
+    fn route_value(&self, Route { vni, gateway, next, block }: Route) -> Result<map::Route, DatapathError> {
         let (next, slice) = (next.unwrap_or(MacAddr::ZERO), self.net(vni)?.slice);
-        Ok(map::Route { vni: vni.get(), gateway, next, slice })
+        Ok(map::Route { vni: vni.get(), gateway, next, slice, block: block.into() })
     }
 
     /// What an entry says, if an agent would write it so.
     fn route_back(&self, key: &Key<RouteKey>, value: map::Route) -> Option<((Vni, IpNet), Route)> {
-        back(key, value).filter(|(_, route)| self.value(*route).is_ok_and(|again| again == value))
+        back(key, value).filter(|(_, route)| self.route_value(*route).is_ok_and(|again| again == value))
     }
 
     pub(super) fn delete_route(&mut self, vni: Vni, subnet: IpNet) -> Result<(), DatapathError> {
@@ -84,7 +84,8 @@ fn back(found: &Key<RouteKey>, stored: map::Route) -> Option<((Vni, IpNet), Rout
     let (vni, ip, len) = found.data().parts(found.prefix_len());
     let from = (Vni::new(vni).ok()?, IpNet::new(ip, len).ok()?);
     let next = Some(stored.next).filter(|mac| *mac != MacAddr::ZERO);
-    let route = Route { vni: Vni::new(stored.vni).ok()?, gateway: stored.gateway, next };
+    let route =
+        Route { vni: Vni::new(stored.vni).ok()?, gateway: stored.gateway, next, block: stored.block as u16 };
     let again = key(from.0, from.1);
     let is_own = again.prefix_len() == found.prefix_len() && again.data() == found.data();
     is_own.then_some((from, route))

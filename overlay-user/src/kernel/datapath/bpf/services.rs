@@ -3,6 +3,8 @@
 //! Programs choose among the tasks of `TASKS` that `VIPS` counts. So tasks are written before they are counted, and deleted
 //! after.
 
+mod entry;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -10,11 +12,12 @@ use std::{
 
 use aya::maps::{Array, HashMap, MapData, PerCpuHashMap};
 use overlay_common::{
-    MacAddr, Vni,
+    Vni,
     header::protocol,
     map::{self, Flow, FlowKey, TakenKey, Task, TaskKey, VipKey, client},
 };
 
+use self::entry::{Entry, decode, encode};
 use super::{
     errors::on_map,
     maps::{Maps, absent_is_done, entries, put, remove, sum},
@@ -22,7 +25,6 @@ use super::{
     slots,
 };
 use crate::{
-    cluster::{Protocol, ServicePort},
     kernel::datapath::{DatapathError, Flows},
     tables::{Ifindex, Vip},
 };
@@ -47,37 +49,29 @@ impl Maps {
         &self,
         unreadable: &mut Vec<Unreadable>,
     ) -> Result<BTreeMap<(Vni, IpAddr), Vip>, DatapathError> {
-        let tasks: std::collections::HashMap<_, _> = entries(&self.services.tasks, "TASKS")?
-            .into_iter()
-            .map(|(key, task)| ((key.vni, key.vip.to_ip(), key.index), task))
-            .collect();
-        let keys = entries(&self.services.vips, "VIPS")?;
-        let mut ports: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (key, value) in keys.iter().filter(|(key, _)| key.protocol != 0) {
-            ports.entry((key.vni, key.vip.to_ip())).or_default().push((key, value));
+        let order = |key: &TaskKey| {
+            (key.of.vip.halves(), key.of.vni, key.of.protocol, key.of.port, key.of.guests, key.index)
+        };
+        let tasks = entries(&self.services.tasks, "TASKS")?.into_iter();
+        let mut tasks: std::collections::HashMap<_, _> =
+            tasks.map(|found| (order(&found.0), found)).collect();
+        let mut addresses: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (key, value) in entries(&self.services.vips, "VIPS")? {
+            let entry = Entry::read(key, value, |place| tasks.remove(&order(&place)).map(|(_, task)| task));
+            addresses.entry((key.vni, key.vip.to_ip())).or_default().push(entry);
         }
         let mut vips = BTreeMap::new();
-        for (key, value) in keys.iter().filter(|(key, _)| key.protocol == 0) {
-            let ip = key.vip.to_ip();
-            let behind = (0..value.tasks)
-                .map(|index| tasks.get(&(key.vni, ip, index)).map(|task| (task.ip.to_ip(), task.mac)));
-            let ports = ports.remove(&(key.vni, ip)).unwrap_or_default().into_iter();
-            let ports = ports.map(|(key, port)| port_back(key, *port).filter(|_| port.tasks == value.tasks));
-            let whole = (behind.collect::<Option<Vec<_>>>(), ports.collect::<Option<BTreeSet<_>>>());
-            if let (Ok(vni), (Some(tasks), Some(ports))) = (Vni::new(key.vni), whole) {
-                vips.insert((vni, ip), Vip { ports: ports.into_iter().collect(), tasks });
+        for ((vni, ip), found) in addresses {
+            if let Ok(vni) = Vni::new(vni)
+                && let Some(vip) = decode(vni, ip, &found)
+            {
+                vips.insert((vni, ip), vip);
+            } else {
+                unreadable.extend(found.iter().map(|entry| Unreadable::Vip(entry.key)));
+                unreadable.extend(found.iter().flat_map(Entry::places).map(|(key, _)| Unreadable::Task(key)));
             }
         }
-        let known = |vni: u32, ip: IpAddr| Vni::new(vni).ok().and_then(|vni| vips.get(&(vni, ip)));
-        let stray = keys.iter().map(|(key, _)| *key).filter(|key| known(key.vni, key.vip.to_ip()).is_none());
-        unreadable.extend(stray.map(Unreadable::Vip));
-        let is_counted = |vni, ip, index: u32| {
-            known(vni, ip).is_some_and(|vip| vip.tasks.len() > usize::try_from(index).unwrap_or(usize::MAX))
-        };
-        let stray = tasks.keys().filter(|(vni, ip, index)| !is_counted(*vni, *ip, *index));
-        unreadable.extend(stray.map(|(vni, ip, index)| {
-            Unreadable::Task(TaskKey { vip: (*ip).into(), vni: *vni, index: *index })
-        }));
+        unreadable.extend(tasks.into_values().map(|(key, _)| Unreadable::Task(key)));
         Ok(vips)
     }
 
@@ -96,7 +90,7 @@ impl Maps {
             (key.vni, key.vip)
         } else if let Unreadable::Task(key) = entry {
             remove(&mut self.services.tasks, "TASKS", key)?;
-            (key.vni, key.vip)
+            (key.of.vni, key.of.vip)
         } else {
             return Ok(None);
         };
@@ -105,67 +99,33 @@ impl Maps {
 
     pub(super) fn set_vip(&mut self, vni: Vni, ip: IpAddr, vip: &Vip) -> Result<(), DatapathError> {
         self.net(vni)?;
-        let (before, ports) = self.vip_there(vni, ip)?;
-        let count = u32::try_from(vip.tasks.len()).unwrap_or(u32::MAX);
-        for (index, (task, mac)) in (0..).zip(&vip.tasks) {
-            let key = TaskKey { vip: ip.into(), vni: vni.get(), index };
-            put(&mut self.services.tasks, "TASKS", key, Task::new((*task).into(), *mac))?;
-        }
-        put(
-            &mut self.services.vips,
-            "VIPS",
-            VipKey::all(vni.get(), ip.into()),
-            map::Vip::new(count, [0; 2]),
-        )?;
-        for port in &vip.ports {
-            let value = map::Vip::new(count, port.target.to_be_bytes());
-            put(&mut self.services.vips, "VIPS", port_key(vni, ip, *port), value)?;
-        }
-        let keys: BTreeSet<_> = vip.ports.iter().map(|port| (number(port.protocol), port.port)).collect();
-        for key in ports.iter().filter(|key| !keys.contains(&(key.protocol, u16::from_be_bytes(key.port)))) {
-            remove(&mut self.services.vips, "VIPS", key)?;
-        }
-        let gone: Vec<_> = before.into_iter().filter(|task| !vip.tasks.contains(task)).collect();
-        self.delete_tasks(vni, ip, count, &gone)
+        self.replace_vip(vni, ip, &encode(vni, ip, vip))
     }
 
     pub(super) fn delete_vip(&mut self, vni: Vni, ip: IpAddr) -> Result<(), DatapathError> {
-        let (before, ports) = self.vip_there(vni, ip)?;
-        for key in ports.iter().chain([&VipKey::all(vni.get(), ip.into())]) {
-            remove(&mut self.services.vips, "VIPS", key)?;
+        self.replace_vip(vni, ip, &[])
+    }
+
+    /// Puts entries in the place of those that a virtual address has.
+    fn replace_vip(&mut self, vni: Vni, ip: IpAddr, now: &[Entry]) -> Result<(), DatapathError> {
+        let before = self.vip_there(vni, ip)?;
+        for entry in now.iter().filter(|entry| !before.contains(entry)) {
+            for (key, task) in entry.places() {
+                put(&mut self.services.tasks, "TASKS", key, task)?;
+            }
+            put(&mut self.services.vips, "VIPS", entry.key, entry.value)?;
         }
-        self.delete_tasks(vni, ip, 0, &before)
-    }
-
-    /// The tasks that a virtual address has in the maps, and the keys of its ports.
-    #[expect(clippy::type_complexity, reason = "two lists that are read together")]
-    fn vip_there(
-        &self,
-        vni: Vni,
-        ip: IpAddr,
-    ) -> Result<(Vec<(IpAddr, MacAddr)>, Vec<VipKey>), DatapathError> {
-        let Ok(map::Vip { tasks: count, .. }) = self.services.vips.get(&VipKey::all(vni.get(), ip.into()), 0)
-        else {
-            return Ok((Vec::new(), Vec::new()));
-        };
-        let task =
-            |index| self.services.tasks.get(&TaskKey { vip: ip.into(), vni: vni.get(), index }, 0).ok();
-        let tasks = (0..count).filter_map(task).map(|task| (task.ip.to_ip(), task.mac)).collect();
-        let keys = entries(&self.services.vips, "VIPS")?.into_iter().map(|(key, _)| key);
-        let is_port = |key: &VipKey| key.vni == vni.get() && key.vip.to_ip() == ip && key.protocol != 0;
-        Ok((tasks, keys.filter(is_port).collect()))
-    }
-
-    /// Deletes the tasks from an index on. Of those that are gone, it sends flows without a connection to others, and
-    /// forgets how many flows they were given.
-    fn delete_tasks(
-        &mut self,
-        vni: Vni,
-        ip: IpAddr,
-        first: u32,
-        gone: &[(IpAddr, MacAddr)],
-    ) -> Result<(), DatapathError> {
-        if gone.is_empty() {
+        let (mut unused, mut gone) = (Vec::new(), Vec::new());
+        for old in &before {
+            let new = now.iter().find(|new| new.key == old.key);
+            if new.is_none() {
+                remove(&mut self.services.vips, "VIPS", old.key)?;
+            }
+            let tasks = new.map_or(&[][..], |new| &new.tasks);
+            unused.extend(old.places().skip(tasks.len()).map(|(key, _)| key));
+            gone.extend(old.tasks.iter().filter(|task| !tasks.contains(task)));
+        }
+        if gone.is_empty() && unused.is_empty() {
             return Ok(());
         }
         // A program may have counted the tasks before, and look for the last one only now; or have chosen one, and not
@@ -174,27 +134,42 @@ impl Maps {
             action: "wait for the programs that run".to_owned(),
             source,
         })?;
-        for index in first.. {
-            let key = TaskKey { vip: ip.into(), vni: vni.get(), index };
-            if self.services.tasks.get(&key, 0).is_err() {
-                break;
-            }
-            remove(&mut self.services.tasks, "TASKS", key)?;
+        unused.iter().try_for_each(|key| remove(&mut self.services.tasks, "TASKS", key))?;
+        self.forget_tasks(vni, ip, &gone)
+    }
+
+    /// The entries that a virtual address has in the maps, that of the address itself last.
+    fn vip_there(&self, vni: Vni, ip: IpAddr) -> Result<Vec<Entry>, DatapathError> {
+        let Services { vips, tasks, .. } = &self.services;
+        if vips.get(&VipKey::all(vni.get(), ip.into()), 0).is_err() {
+            return Ok(Vec::new());
         }
+        let mut found = entries(vips, "VIPS")?;
+        found.retain(|(key, _)| key.vni == vni.get() && key.vip == ip.into());
+        found.sort_unstable_by_key(|(key, _)| key.protocol == 0);
+        let read = |(key, value)| Entry::read(key, value, |place| tasks.get(&place, 0).ok());
+        Ok(found.into_iter().map(read).collect())
+    }
+
+    /// Frees the clients of tasks that are gone, but for their connections, and forgets how many flows the tasks got.
+    fn forget_tasks(&mut self, vni: Vni, ip: IpAddr, gone: &[Task]) -> Result<(), DatapathError> {
+        let ends: BTreeSet<_> = gone.iter().map(|task| (task.ip.to_ip(), task.port)).collect();
         let is_gone = |(key, flow): &(FlowKey, Flow)| {
-            key.view & !FlowKey::GUEST == FlowKey::INSIDE
-                && key.protocol != protocol::TCP
+            let view = key.view & !FlowKey::GUEST;
+            (view == FlowKey::AFFINITY || view == FlowKey::INSIDE && key.protocol != protocol::TCP)
                 && key.peer.to_ip() == ip
-                && gone.iter().any(|(task, _)| flow.peer.to_ip() == *task)
+                && [[0; 2], flow.peer_port].iter().any(|port| ends.contains(&(flow.peer.to_ip(), *port)))
         };
         for (map, name) in [(&mut self.services.recent, "RECENT"), (&mut self.services.guests, "GUESTS")] {
             for (key, _) in entries(map, name)?.iter().filter(|entry| is_gone(entry)) {
                 remove(map, name, key)?;
             }
         }
-        for (task, _) in gone {
-            let key = TakenKey::new(vni.get(), ip.into(), (*task).into());
-            absent_is_done("TAKEN", self.services.taken.remove(&key))?;
+        for task in gone {
+            absent_is_done(
+                "TAKEN",
+                self.services.taken.remove(&TakenKey::new(vni.get(), ip.into(), task.ip)),
+            )?;
         }
         Ok(())
     }
@@ -227,28 +202,5 @@ impl Maps {
             }
         }
         Ok(flows)
-    }
-}
-
-fn port_key(vni: Vni, ip: IpAddr, port: ServicePort) -> VipKey {
-    VipKey::new(vni.get(), ip.into(), number(port.protocol), port.port.to_be_bytes())
-}
-
-fn port_back(key: &VipKey, value: map::Vip) -> Option<ServicePort> {
-    let protocol = match key.protocol {
-        protocol::TCP => Protocol::Tcp,
-        protocol::UDP => Protocol::Udp,
-        protocol::SCTP => Protocol::Sctp,
-        _ => return None,
-    };
-    let (port, target) = (u16::from_be_bytes(key.port), u16::from_be_bytes(value.target));
-    Some(ServicePort { protocol, port, target })
-}
-
-const fn number(protocol: Protocol) -> u8 {
-    match protocol {
-        Protocol::Tcp => protocol::TCP,
-        Protocol::Udp => protocol::UDP,
-        Protocol::Sctp => protocol::SCTP,
     }
 }

@@ -1,0 +1,222 @@
+//! A node's block of addresses: its podCIDRs. Other nodes route it as a whole.
+//!
+//! A station of a block has a number. Its address of each family and its MAC address all end in that number, so the
+//! programs work out the MAC address from either address (`block_mac`).
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    ops::Range,
+};
+
+use ipnet::IpNet;
+use overlay_common::MacAddr;
+
+/// The numbers of the gateway, of the host, and of the first pod.
+const GATEWAY: u16 = 1;
+const HOST: u16 = 2;
+const FIRST_POD: u16 = 3;
+/// A smaller block has no room for a pod.
+const FEWEST_BITS: u8 = 3;
+
+/// The subnets of one node: at most one of each family, the preferred one first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodBlock(Vec<IpNet>);
+
+/// Why subnets make no block.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidBlock {
+    /// There are none.
+    #[error("has no podCIDR; run kube-controller-manager with --allocate-node-cidrs and --cluster-cidr")]
+    Missing,
+    /// One is too small.
+    #[error("has the podCIDR {0}, which is too small; give it at least 8 addresses")]
+    Small(IpNet),
+    /// One is of no use for stations, or the second of its family.
+    #[error("cannot use the podCIDR {0}; give it one range of unicast addresses per family")]
+    Unusable(IpNet),
+}
+
+impl PodBlock {
+    /// Checks a node's podCIDRs.
+    pub fn new(subnets: &[IpNet]) -> Result<Self, InvalidBlock> {
+        for (place, subnet) in subnets.iter().enumerate() {
+            if host_bits(subnet) < FEWEST_BITS {
+                return Err(InvalidBlock::Small(*subnet));
+            }
+            let is_second =
+                subnets[..place].iter().any(|other| other.addr().is_ipv4() == subnet.addr().is_ipv4());
+            if is_second || super::not_unicast(subnet.network()).is_some() {
+                return Err(InvalidBlock::Unusable(*subnet));
+            }
+        }
+        if subnets.is_empty() {
+            return Err(InvalidBlock::Missing);
+        }
+        Ok(Self(subnets.iter().map(IpNet::trunc).collect()))
+    }
+
+    /// Its subnets.
+    pub fn subnets(&self) -> &[IpNet] {
+        &self.0
+    }
+
+    /// The bits of a station's number.
+    pub fn mask(&self) -> u16 {
+        u16::MAX >> (16 - self.0.iter().map(host_bits).fold(16, u8::min))
+    }
+
+    /// The numbers that pods may have. The last of all is IPv4's broadcast address.
+    pub fn pods(&self) -> Range<u16> {
+        FIRST_POD..self.mask()
+    }
+
+    /// The addresses of the gateway.
+    pub fn gateways(&self) -> Vec<IpAddr> {
+        self.ips(GATEWAY)
+    }
+
+    /// The addresses of the host.
+    pub fn host_ips(&self) -> Vec<IpAddr> {
+        self.ips(HOST)
+    }
+
+    /// The MAC address of the host.
+    pub fn host_mac(&self) -> MacAddr {
+        self.mac(HOST)
+    }
+
+    /// The addresses of a station.
+    pub fn ips(&self, number: u16) -> Vec<IpAddr> {
+        let at = |subnet: &IpNet| match subnet.network() {
+            IpAddr::V4(first) => Ipv4Addr::from(first.to_bits() | u32::from(number)).into(),
+            IpAddr::V6(first) => Ipv6Addr::from(first.to_bits() | u128::from(number)).into(),
+        };
+        self.0.iter().map(at).collect()
+    }
+
+    /// The MAC address of a station. Without IPv4, the last 24 bits of the prefix tell the nodes apart.
+    pub fn mac(&self, number: u16) -> MacAddr {
+        let mut prefix = 0;
+        for subnet in &self.0 {
+            match subnet.network() {
+                IpAddr::V4(first) => return MacAddr::from_ipv4((first.to_bits() | u32::from(number)).into()),
+                IpAddr::V6(first) => prefix = first.to_bits().unbounded_shr(host_bits(subnet).into()),
+            }
+        }
+        let ([.., a, b, c], [d, e]) = (prefix.to_be_bytes(), number.to_be_bytes());
+        MacAddr::new([0x0a, a, b, c, d, e])
+    }
+}
+
+fn host_bits(subnet: &IpNet) -> u8 {
+    subnet.max_prefix_len() - subnet.prefix_len()
+}
+
+/// The blocks of all nodes in one network, by each of their subnets. No two overlap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodBlocks {
+    own: PodBlock,
+    all: BTreeMap<IpNet, (MacAddr, u16)>,
+}
+
+impl PodBlocks {
+    /// Begins with this node's block.
+    pub fn new(own: &PodBlock) -> Self {
+        let mut blocks = Self { own: own.clone(), all: BTreeMap::new() };
+        blocks.put(own);
+        blocks
+    }
+
+    /// Adds another node's block. The error is a known subnet that it overlaps.
+    pub fn add(&mut self, block: &PodBlock) -> Result<(), IpNet> {
+        if let Some(taken) = block.0.iter().find_map(|subnet| self.overlapping(*subnet)) {
+            return Err(taken);
+        }
+        self.put(block);
+        Ok(())
+    }
+
+    fn put(&mut self, block: &PodBlock) {
+        self.all.extend(block.0.iter().map(|subnet| (*subnet, (block.host_mac(), block.mask()))));
+    }
+
+    fn overlapping(&self, subnet: IpNet) -> Option<IpNet> {
+        let (last, _) = self.all.range(..=IpNet::from(subnet.broadcast())).next_back()?;
+        (last.contains(&subnet) || subnet.contains(last)).then_some(*last)
+    }
+
+    /// This node's block.
+    pub fn own(&self) -> &PodBlock {
+        &self.own
+    }
+
+    /// Whether an address is in any block.
+    pub fn contains(&self, ip: IpAddr) -> bool {
+        self.overlapping(ip.into()).is_some()
+    }
+
+    /// The subnets of the other nodes, each with the MAC address of its host and its `PodBlock::mask`.
+    pub fn others(&self) -> impl Iterator<Item = (IpNet, MacAddr, u16)> {
+        let others = self.all.iter().filter(|(subnet, _)| !self.own.0.contains(subnet));
+        others.map(|(subnet, (host, mask))| (*subnet, *host, *mask))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_common::map::block_mac;
+
+    use super::*;
+
+    fn net(text: &str) -> IpNet {
+        text.parse().expect("a subnet")
+    }
+
+    fn block(subnets: &str) -> Result<PodBlock, InvalidBlock> {
+        PodBlock::new(&subnets.split_whitespace().map(net).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn the_programs_find_the_mac_address_of_every_pod() {
+        for (subnets, pods) in [
+            ("10.244.3.0/24", 252),
+            ("10.244.3.72/29", 4),
+            ("fd00:0:0:7::/64 10.244.4.0/22", 1020),
+            ("10.8.0.0/14 fd00::7:100/120", 252),
+            ("fd00:0:0:7::/64", 65_532),
+        ] {
+            let block = block(subnets).expect("a block");
+            assert_eq!(block.pods().len(), pods, "{subnets}");
+            for number in block.pods() {
+                for (ip, subnet) in block.ips(number).into_iter().zip(block.subnets()) {
+                    assert!(subnet.contains(&ip));
+                    let found = block_mac(block.host_mac().word(), block.mask(), ip.into());
+                    assert_eq!(MacAddr::of_word(found), block.mac(number), "{ip}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn subnets_without_room_for_pods_are_refused() {
+        assert_eq!(block(""), Err(InvalidBlock::Missing));
+        assert_eq!(block("10.0.0.0/30"), Err(InvalidBlock::Small(net("10.0.0.0/30"))));
+        assert_eq!(block("10.0.0.0/24 10.0.1.0/24"), Err(InvalidBlock::Unusable(net("10.0.1.0/24"))));
+        for subnet in ["0.0.0.0/0", "::/0", "224.0.0.0/24"] {
+            assert_eq!(block(subnet), Err(InvalidBlock::Unusable(net(subnet))));
+        }
+    }
+
+    #[test]
+    fn blocks_do_not_overlap() {
+        let mut blocks = PodBlocks::new(&block("10.0.4.0/24").expect("a block"));
+        let mut add = |subnets| blocks.add(&block(subnets).expect("a block"));
+        for subnets in ["10.0.4.0/24", "10.0.4.128/25", "10.0.0.0/16", "fd00::/64 10.0.4.0/23"] {
+            assert_eq!(add(subnets), Err(net("10.0.4.0/24")), "{subnets}");
+        }
+        assert_eq!((add("10.0.3.0/24"), add("10.0.5.0/24 fd00::/64")), (Ok(()), Ok(())));
+        assert_eq!(blocks.others().count(), 3);
+        assert!(blocks.contains([10, 0, 5, 255].into()) && !blocks.contains([10, 0, 6, 0].into()));
+    }
+}

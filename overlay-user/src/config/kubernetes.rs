@@ -1,0 +1,73 @@
+//! `[cluster.kubernetes]`: the API server, and the network of the pods.
+
+use std::{env, net::IpAddr, path::PathBuf};
+
+use hyper::Uri;
+use overlay_common::Vni;
+
+use crate::util::{
+    document::{DocumentError, Table, Value},
+    words::quoted,
+};
+
+/// The engine `kubernetes`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KubernetesSection {
+    /// Server and credentials; without it, those of the pod that the agent runs in.
+    pub kubeconfig: Option<PathBuf>,
+    /// The API server, in place of the one that the credentials name.
+    pub server: Option<Uri>,
+    /// The VNI of the pods' network.
+    pub vni: Vni,
+    /// The MTU of pods, where the underlay allows it.
+    pub mtu: Option<u16>,
+    /// Whether packets between nodes are encrypted.
+    pub encrypted: bool,
+}
+
+impl Default for KubernetesSection {
+    fn default() -> Self {
+        Self { kubeconfig: None, server: None, vni: Vni::FIRST, mtu: None, encrypted: false }
+    }
+}
+
+pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentError> {
+    let default = KubernetesSection::default();
+    let Some(table) = cluster.table("kubernetes")? else { return Ok(default) };
+    table.only(&["kubeconfig", "server", "vni", "mtu", "encrypted"])?;
+    let vni = |value: Value<'_>| {
+        Vni::new(value.integer(1, Vni::ANCHOR - 1)?)
+            .map_err(|error| value.error(&format!("{error}; choose another")))
+    };
+    let server = |value: Value<'_>| server_url(value.string()?).map_err(|message| value.error(&message));
+    Ok(KubernetesSection {
+        kubeconfig: table.get("kubeconfig").map(|value| value.string().map(PathBuf::from)).transpose()?,
+        server: table.get("server").map(server).transpose()?,
+        vni: table.get("vni").map_or(Ok(default.vni), vni)?,
+        mtu: table.get("mtu").map(|value| crate::cluster::read_mtu(&value, &[])).transpose()?,
+        encrypted: table.get("encrypted").map_or(Ok(false), |value| value.boolean())?,
+    })
+}
+
+/// Reads the URL of an API server. The error has the remedy.
+pub(crate) fn server_url(text: &str) -> Result<Uri, String> {
+    let url =
+        text.trim().parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("https" | "http")));
+    url.ok_or_else(|| format!("{} is no URL; write it like \"https://10.88.0.1:6443\"", quoted(text)))
+}
+
+/// The node as the kubelet tells it to a pod, by the downward API.
+#[derive(Default)]
+pub(super) struct PodsNode {
+    pub(super) name: Option<String>,
+    pub(super) ip: Option<IpAddr>,
+}
+
+impl PodsNode {
+    pub(super) fn from_env() -> Self {
+        Self {
+            name: env::var("NODE_NAME").ok().filter(|name| !name.is_empty()),
+            ip: env::var("NODE_IP").ok().and_then(|ip| ip.parse().ok()),
+        }
+    }
+}

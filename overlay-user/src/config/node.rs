@@ -1,0 +1,158 @@
+//! `[node]`: who this node is, and how it attaches.
+
+use super::kubernetes::PodsNode;
+use crate::{
+    cluster::{Vteps, check_name, read_vteps},
+    util::{
+        document::{DocumentError, Table, Value},
+        words::{quoted, suggestion},
+    },
+};
+
+/// Who this node is; exactly one of `underlay` and `vtep` is there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeSection {
+    /// Its name in the cluster.
+    pub name: String,
+    /// Whether that is the host's name, and follows it.
+    pub named_by_host: bool,
+    /// The name of the underlay device, whose address is the VTEP.
+    pub underlay: Option<String>,
+    /// The VTEP's addresses, whose device is the underlay device.
+    pub vteps: Option<Vteps>,
+    /// Whether nobody set them: they are those by which this host reaches the cluster, and may change.
+    pub vtep_is_found: bool,
+    /// By what programs are attached to devices.
+    pub hooks: Hooks,
+    /// Where frames from the underlay lose their outer headers.
+    pub underlay_mode: UnderlayMode,
+    /// By what pairs of devices containers are attached.
+    pub endpoints: Endpoints,
+}
+
+/// Where frames from the underlay lose their outer headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnderlayMode {
+    /// In XDP where the underlay device is of a driver for hardware that runs it, else in TC.
+    Auto,
+    /// In TC.
+    Tc,
+    /// In XDP, on any device whose driver runs it; what is not plain in TC.
+    Xdp,
+}
+
+/// By what pairs of devices containers are attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Endpoints {
+    /// By netkit where that is at its best, else by veth.
+    Auto,
+    /// By veth.
+    Veth,
+    /// By netkit.
+    Netkit,
+}
+
+/// By what programs are attached to devices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hooks {
+    /// By tcx links where the kernel has them, else by clsact filters.
+    Auto,
+    /// By tcx links.
+    Tcx,
+    /// By filters of the clsact qdisc.
+    Clsact,
+}
+
+/// Reads `[node]`. In a pod, the kubelet tells what the file leaves out.
+pub(super) fn read(root: &Table<'_>, host_name: &str, told: PodsNode) -> Result<NodeSection, DocumentError> {
+    let table = root.table("node")?;
+    match &table {
+        Some(node) => node.only(&["name", "underlay", "vtep", "hooks", "underlay_mode", "endpoints"])?,
+        None if told.ip.is_some() => {}
+        None => {
+            return Err(root.error(
+                "the table [node] is missing; add [node] with underlay = \"eth0\" or vtep = \"10.88.0.1\"",
+            ));
+        }
+    }
+    let get = |key| table.as_ref().and_then(|node| node.get(key));
+    let error =
+        |message: &str| table.as_ref().map_or_else(|| root.error(message), |node| node.error(message));
+    let name = match (get("name"), told.name) {
+        (Some(value), _) => {
+            let name = value.string()?;
+            check_name(name, true).map_err(|message| value.error(&message))?;
+            name.to_owned()
+        }
+        (None, Some(name)) => name,
+        (None, None) => {
+            check_name(host_name, true).map_err(|message| {
+                error(&format!("the host name cannot name the node ({message}); add name = \"h1\""))
+            })?;
+            host_name.to_owned()
+        }
+    };
+    let underlay = get("underlay").map(|value| read_device(&value)).transpose()?;
+    let vteps = match (&underlay, get("vtep")) {
+        (Some(_), Some(vtep)) => {
+            return Err(vtep.error("node.underlay is there too, and each implies the other; remove one"));
+        }
+        (None, None) if told.ip.is_none() => {
+            return Err(error("underlay is missing; add underlay = \"eth0\" or vtep = \"10.88.0.1\""));
+        }
+        (None, None) => Vteps::of(told.ip),
+        (None, Some(vtep)) => Some(read_vteps(&vtep)?),
+        (Some(_), None) => None,
+    };
+    Ok(NodeSection {
+        name,
+        named_by_host: get("name").is_none(),
+        underlay,
+        vteps,
+        vtep_is_found: false,
+        hooks: get("hooks").map_or(Ok(Hooks::Auto), |value| read_hooks(&value))?,
+        underlay_mode: get("underlay_mode").map_or(Ok(UnderlayMode::Auto), |value| read_mode(&value))?,
+        endpoints: get("endpoints").map_or(Ok(Endpoints::Auto), |value| read_endpoints(&value))?,
+    })
+}
+
+fn read_endpoints(value: &Value<'_>) -> Result<Endpoints, DocumentError> {
+    let known = [("auto", Endpoints::Auto), ("veth", Endpoints::Veth), ("netkit", Endpoints::Netkit)];
+    one_of(value, known, "device for endpoints", "devices")
+}
+
+fn read_hooks(value: &Value<'_>) -> Result<Hooks, DocumentError> {
+    let known = [("auto", Hooks::Auto), ("tcx", Hooks::Tcx), ("clsact", Hooks::Clsact)];
+    one_of(value, known, "way to attach programs", "ways")
+}
+
+fn read_mode(value: &Value<'_>) -> Result<UnderlayMode, DocumentError> {
+    let known = [("auto", UnderlayMode::Auto), ("tc", UnderlayMode::Tc), ("xdp", UnderlayMode::Xdp)];
+    one_of(value, known, "mode of the underlay", "modes")
+}
+
+/// Reads one of the known words. An error names the word as `what`, and the others as `all`.
+fn one_of<T: Copy>(
+    value: &Value<'_>,
+    known: [(&str, T); 3],
+    what: &str,
+    all: &str,
+) -> Result<T, DocumentError> {
+    let word = value.string()?;
+    known.iter().find(|(name, _)| *name == word).map(|(_, meant)| *meant).ok_or_else(|| {
+        let remedy = suggestion(word, known.map(|(name, _)| name), all);
+        value.error(&format!("unknown {what} {}; {remedy}", quoted(word)))
+    })
+}
+
+/// Reads the name of a device, which the kernel bounds to 15 bytes without `/`, `:` and blanks.
+fn read_device(value: &Value<'_>) -> Result<String, DocumentError> {
+    let name = value.string()?;
+    let forbidden = |c: char| c == '/' || c == ':' || c.is_whitespace() || c.is_control();
+    if name.is_empty() || name.len() > 15 || name.contains(forbidden) || name == "." || name == ".." {
+        return Err(
+            value.error(&format!("{} cannot name a network device; write it like \"eth0\"", quoted(name)))
+        );
+    }
+    Ok(name.to_owned())
+}

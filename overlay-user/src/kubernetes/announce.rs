@@ -1,0 +1,95 @@
+//! Keeps this node's annotations and its condition on its Node, and takes them away.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use anyhow::anyhow;
+use kube::api::{Patch, PatchParams};
+use serde_json::{Value, json};
+
+use super::{
+    Kubernetes,
+    client::{self, Backoff, Server, has_status},
+    node::{ANNOTATIONS, CONDITION, NodeObject, REASON},
+    view::View,
+    watch::Watched as _,
+};
+use crate::{config::Config, paths::Paths};
+
+/// Patches the Node whenever it says something else than it should.
+pub(super) async fn run(engine: Kubernetes, server: Server) {
+    let (name, mut changes, mut backoff) = (engine.view().name.clone(), engine.changes(), Backoff::new());
+    loop {
+        let Some(wanted) = missing(&engine.view()) else {
+            engine.view().unannounced = None;
+            backoff = Backoff::new();
+            changes.next().await;
+            continue;
+        };
+        let failed = patch(&server, &name, wanted).await.err();
+        engine.view().unannounced = failed.map(|error| server.failure("announce this node", &error));
+        // After a success, too: the watch has yet to bring the patched Node.
+        backoff.wait().await;
+    }
+}
+
+/// The patch that the Node needs. The condition is never set again: a node forwards without its agent.
+pub(super) fn missing(view: &View) -> Option<Value> {
+    let (node, wanted) = (view.objects.node(&view.name)?, view.own.annotations());
+    let mut patch = annotated(&wanted);
+    if view.own.is_up && !node.is_up {
+        patch["status"]["conditions"] = json!([{
+            "type": CONDITION,
+            "status": "False",
+            "reason": REASON,
+            "message": "overlay forwards for the pods of this node",
+            "lastHeartbeatTime": now(),
+            "lastTransitionTime": now(),
+        }]);
+    } else if node.annotations == wanted {
+        return None;
+    }
+    Some(patch)
+}
+
+/// Removes our annotations and our condition from this node's Node.
+pub fn leave(paths: &Paths, config: &Config) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let server = client::connect(paths, &config.cluster.kubernetes).await?;
+        match withdraw(&server, &config.node.name).await {
+            Err(error) if !has_status(&error, 404) => {
+                Err(anyhow!(server.failure("clean up this Node", &error)))
+            }
+            _ => Ok(()),
+        }
+    })
+}
+
+async fn withdraw(server: &Server, name: &str) -> kube::Result<()> {
+    let node = patch(server, name, annotated(&BTreeMap::new())).await?;
+    // By now the condition may be the next network's.
+    if node.facts().node().is_some_and(|node| node.is_up) {
+        patch(
+            server,
+            name,
+            json!({ "status": { "conditions": [{ "type": CONDITION, "$patch": "delete" }] } }),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// A patch that sets these annotations, and removes our others.
+fn annotated(wanted: &BTreeMap<&str, String>) -> Value {
+    json!({ "metadata": { "annotations": BTreeMap::from(ANNOTATIONS.map(|name| (name, wanted.get(name)))) } })
+}
+
+/// The status takes annotations, too. So the agent needs no right to change a Node's spec.
+async fn patch(server: &Server, name: &str, patch: Value) -> kube::Result<NodeObject> {
+    NodeObject::api(server, "v1").patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await
+}
+
+/// The time, as the API has it.
+pub(super) fn now() -> String {
+    humantime::format_rfc3339_seconds(SystemTime::now()).to_string()
+}

@@ -1,0 +1,107 @@
+//! Finds the API server and the credentials for it.
+
+use std::{
+    error::Error,
+    hash::{BuildHasher as _, RandomState},
+    iter,
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::anyhow;
+use hyper::Uri;
+use kube::{
+    Client,
+    config::{KubeConfigOptions, Kubeconfig},
+};
+
+use crate::{
+    config::{KubernetesSection, server_url},
+    paths::Paths,
+    util::text_file,
+};
+
+const CONNECT: Duration = Duration::from_secs(5);
+/// A watch gets a bookmark every minute, so a connection that is silent for longer is dead.
+const SILENCE: Duration = Duration::from_secs(100);
+/// The first pause after a failure, and the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+
+/// An API server.
+#[derive(Clone)]
+pub(super) struct Server {
+    pub(super) client: Client,
+    url: Uri,
+}
+
+/// Makes a client. Nothing is sent yet.
+pub(super) async fn connect(paths: &Paths, section: &KubernetesSection) -> anyhow::Result<Server> {
+    let mut config = match &section.kubeconfig {
+        Some(path) => from_file(path).await.map_err(|error| {
+            anyhow!("cannot use {}: {}; correct cluster.kubernetes.kubeconfig", path.display(), cause(&error))
+        })?,
+        None => in_pod(paths)?,
+    };
+    config.cluster_url = section.server.clone().unwrap_or(config.cluster_url);
+    (config.connect_timeout, config.read_timeout) = (Some(CONNECT), Some(SILENCE));
+    // Failures are shown, and tried again by `Backoff`.
+    config.default_retry = false;
+    let url = config.cluster_url.clone();
+    let client = Client::try_from(config)
+        .map_err(|error| anyhow!("cannot use the credentials for {url}: {}; correct them", cause(&error)))?;
+    Ok(Server { client, url })
+}
+
+async fn from_file(path: &Path) -> Result<kube::Config, kube::config::KubeconfigError> {
+    kube::Config::from_custom_kubeconfig(Kubeconfig::read_from(path)?, &KubeConfigOptions::default()).await
+}
+
+fn in_pod(paths: &Paths) -> anyhow::Result<kube::Config> {
+    let mut config = kube::Config::incluster().map_err(|error| {
+        anyhow!(
+            "this is no pod with a service account ({}); set cluster.kubernetes.kubeconfig",
+            cause(&error)
+        )
+    })?;
+    // Without kube-proxy, nothing answers at the server's ClusterIP until this agent has the cluster.
+    let path = paths.run_dir.join("api-server");
+    if path.exists() {
+        let url = text_file::read(&path, 4096).and_then(|text| server_url(&text));
+        config.cluster_url = url.map_err(|message| anyhow!("{}: {message}", path.display()))?;
+    }
+    Ok(config)
+}
+
+impl Server {
+    /// Says in a sentence why something could not be done.
+    pub(super) fn failure(&self, action: &str, error: &(dyn Error + 'static)) -> String {
+        format!("cannot {action} at the API server {}: {}", self.url, cause(error))
+    }
+}
+
+/// The innermost cause, in one line. The outer ones repeat it.
+fn cause(error: &(dyn Error + 'static)) -> String {
+    let innermost = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
+    innermost.to_string().lines().next().unwrap_or_default().to_owned()
+}
+
+/// Whether the server answered with this HTTP status.
+pub(super) fn has_status(error: &kube::Error, code: u16) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == code)
+}
+
+/// Pauses that grow with each failure. They are random, so that the nodes do not all return at once.
+pub(super) struct Backoff(Duration);
+
+impl Backoff {
+    pub(super) const fn new() -> Self {
+        Self(FIRST_PAUSE)
+    }
+
+    pub(super) async fn wait(&mut self) {
+        let random = RandomState::new().hash_one(()) as u8;
+        tokio::time::sleep(self.0 / 2 + self.0 * u32::from(random) / 512).await;
+        self.0 = (self.0 * 2).min(LONGEST_PAUSE);
+    }
+}

@@ -1,0 +1,67 @@
+//! `healthCheckNodePort`: tells a load balancer whether this node has tasks of a service with
+//! `externalTrafficPolicy: Local`. The answers are kube-proxy's.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+
+use axum::{Json, Router, http::StatusCode};
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, time::sleep};
+
+use super::{Kubernetes, objects::Key, view::View};
+
+/// The pause between two looks at which ports are wanted.
+const LOOK: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(engine: Kubernetes) {
+    let mut servers = BTreeMap::new();
+    loop {
+        let wanted = ports(&engine.view());
+        for (_, server) in servers.extract_if(.., |check, _| !wanted.contains(check)) {
+            tokio::task::JoinHandle::abort(&server);
+        }
+        for check in wanted {
+            let Entry::Vacant(place) = servers.entry(check) else { continue };
+            let ((port, service), engine) = (place.key().clone(), engine.clone());
+            match listen(port).await {
+                Ok(listener) => {
+                    let router = Router::new().fallback(async move || answer(&engine.view(), &service));
+                    place.insert(tokio::spawn(axum::serve(listener, router).into_future()));
+                }
+                // A running kube-proxy has the port, and answers the same.
+                Err(error) => tracing::debug!(port, %service, %error, "cannot answer health checks"),
+            }
+        }
+        sleep(LOOK).await;
+    }
+}
+
+fn ports(view: &View) -> BTreeSet<(u16, Key)> {
+    view.objects.services().filter_map(|(key, facts)| Some((facts.health_check_port?, key.clone()))).collect()
+}
+
+/// Listens at both families, or at IPv4 on a host without IPv6.
+async fn listen(port: u16) -> io::Result<TcpListener> {
+    let addresses: [SocketAddr; 2] =
+        [(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()];
+    TcpListener::bind(&addresses[..]).await
+}
+
+pub(super) fn answer(view: &View, service: &Key) -> (StatusCode, Json<Value>) {
+    let tasks = view.objects.slices_of(service).into_iter().flat_map(|slice| &slice.tasks);
+    let here: BTreeSet<_> =
+        tasks.filter(|task| task.is_ready && task.node == view.name).map(|task| task.ip).collect();
+    // A pod with two addresses counts once.
+    let v4 = here.iter().filter(|ip| ip.is_ipv4()).count();
+    let count = v4.max(here.len() - v4);
+    let body = json!({
+        "service": { "namespace": service.namespace, "name": service.name },
+        "localEndpoints": count,
+        "serviceProxyHealthy": view.own.is_up,
+    });
+    (if count > 0 && view.own.is_up { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(body))
+}

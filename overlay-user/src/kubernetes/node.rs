@@ -1,0 +1,146 @@
+//! Nodes: their podCIDRs, and the annotations by which their agents tell each other how to reach them.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use ipnet::IpNet;
+use kube::api::Object;
+use serde::Deserialize;
+
+use super::{
+    objects::{Facts, Kind},
+    watch::Watched,
+};
+use crate::{
+    cluster::{InvalidBlock, Node, NodeKind, PodBlock, Vteps, not_unicast},
+    util::words::quoted,
+    wireguard::PublicKey,
+};
+
+const VTEP: &str = "overlay/vtep";
+const PORT: &str = "overlay/port";
+const KEY: &str = "overlay/key";
+/// Our annotations of a Node.
+pub(super) const ANNOTATIONS: [&str; 3] = [VTEP, PORT, KEY];
+/// The condition that keeps pods off a node while it is true, and our reason for clearing it.
+pub(super) const CONDITION: &str = "NetworkUnavailable";
+pub(super) const REASON: &str = "OverlayIsUp";
+
+/// What a node tells the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Announcement {
+    /// Its addresses on the underlay.
+    pub vteps: Vteps,
+    /// Its UDP port of VXLAN.
+    pub port: u16,
+    /// Its key for encrypted traffic.
+    pub key: Option<PublicKey>,
+    /// Whether it forwards for pods.
+    pub is_up: bool,
+}
+
+impl Announcement {
+    pub(super) fn annotations(&self) -> BTreeMap<&'static str, String> {
+        let always = [(VTEP, self.vteps.to_string()), (PORT, self.port.to_string())];
+        always.into_iter().chain(self.key.map(|key| (KEY, key.to_string()))).collect()
+    }
+}
+
+pub(super) type NodeObject = Object<Spec, Status>;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Spec {
+    #[serde(rename = "podCIDR")]
+    pod_cidr: Option<String>,
+    #[serde(rename = "podCIDRs")]
+    pod_cidrs: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Status {
+    addresses: Vec<Address>,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Address {
+    r#type: String,
+    address: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    r#type: String,
+    status: String,
+    reason: String,
+}
+
+/// A Node, as far as it matters here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct NodeFacts {
+    pub(super) block: Result<PodBlock, InvalidBlock>,
+    /// Our annotations only.
+    pub(super) annotations: BTreeMap<&'static str, String>,
+    /// The address that its agent takes for its VTEP unless it is told another.
+    address: Option<IpAddr>,
+    /// Whether we have cleared `CONDITION`.
+    pub(super) is_up: bool,
+}
+
+impl Watched for NodeObject {
+    const KIND: Kind = Kind::Node;
+
+    fn facts(self) -> Facts {
+        let Spec { pod_cidr, pod_cidrs } = self.spec;
+        let texts = if pod_cidrs.is_empty() { pod_cidr.as_slice() } else { &pod_cidrs };
+        let subnets: Vec<IpNet> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+        let (status, mut all) =
+            (self.status.unwrap_or_default(), self.metadata.annotations.unwrap_or_default());
+        let address = |kind| status.addresses.iter().find(|found| found.r#type == kind);
+        let is_ours = |found: &Condition| {
+            found.r#type == CONDITION && found.status == "False" && found.reason == REASON
+        };
+        Facts::Node(NodeFacts {
+            block: PodBlock::new(&subnets),
+            annotations: ANNOTATIONS.into_iter().filter_map(|name| Some((name, all.remove(name)?))).collect(),
+            address: address("InternalIP")
+                .or(address("ExternalIP"))
+                .and_then(|found| unicast(&found.address)),
+            is_up: status.conditions.iter().any(is_ours),
+        })
+    }
+}
+
+impl NodeFacts {
+    /// The node as a member of the cluster; none before it has an address. The error says why it cannot be reached.
+    pub(super) fn member(&self, name: &str, port: u16) -> Result<Option<Node>, String> {
+        let invalid = |name, text: &str| format!("has the invalid annotation {name}={}", quoted(text));
+        if let Some(other) = self.annotations.get(PORT).filter(|text| text.parse() != Ok(port)) {
+            return Err(format!("has the VXLAN port {}, not {port}", quoted(other)));
+        }
+        let vteps = match self.annotations.get(VTEP) {
+            Some(text) => {
+                let ips: Option<Vec<_>> = text.split(',').map(unicast).collect();
+                Some(ips.and_then(Vteps::of).ok_or_else(|| invalid(VTEP, text))?)
+            }
+            None => Vteps::of(self.address),
+        };
+        let key =
+            self.annotations.get(KEY).map(|text| text.parse().map_err(|_| invalid(KEY, text))).transpose()?;
+        Ok(vteps.map(|vteps| member(name, vteps, key)))
+    }
+}
+
+pub(super) fn member(name: &str, vteps: Vteps, key: Option<PublicKey>) -> Node {
+    let keys = key.into_iter().map(Into::into).collect();
+    Node { name: name.to_owned(), vteps, kind: NodeKind::Agent, keys, revoked: false }
+}
+
+/// Reads an address that packets can be sent to.
+pub(super) fn unicast(text: &str) -> Option<IpAddr> {
+    let ip = text.trim().parse::<IpAddr>().ok()?.to_canonical();
+    not_unicast(ip).is_none().then_some(ip)
+}

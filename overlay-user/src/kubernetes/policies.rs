@@ -1,0 +1,80 @@
+//! Warns the owners of network policies, by an event on each, that they are not enforced.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use k8s_openapi::api::core::v1::Event;
+use kube::{
+    Api,
+    api::{ApiResource, DynamicObject, PostParams},
+};
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::{
+    Kubernetes,
+    announce::now,
+    client::{Backoff, Server, has_status},
+    objects::Key,
+    view::View,
+};
+
+/// The API server keeps an event for an hour by default, so each hour has a new one.
+const PERIOD: u64 = 60 * 60;
+/// The longest pause between two looks at the clock.
+const LOOK: Duration = Duration::from_mins(1);
+/// The number of nodes that write the events, for some may be down. They choose the same names, so one succeeds.
+const WRITERS: usize = 3;
+
+pub(super) async fn run(engine: Kubernetes, server: Server) {
+    let (mut changes, mut written) = (engine.changes(), BTreeSet::new());
+    loop {
+        let _unchanged = timeout(LOOK, changes.next()).await;
+        let period = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / PERIOD;
+        written.retain(|(of, _)| *of == period);
+        let (policies, mut backoff) = (ours_to_warn(&engine.view()), Backoff::new());
+        for (key, uid) in policies {
+            if written.contains(&(period, uid.clone())) {
+                continue;
+            }
+            match warn(&server, &key, &uid, period).await {
+                Err(error) if !has_status(&error, 409) => {
+                    tracing::warn!("{}", server.failure(&format!("write an event on policy {key}"), &error));
+                    backoff.wait().await;
+                }
+                _ => _ = written.insert((period, uid)),
+            }
+        }
+    }
+}
+
+/// All policies with their UIDs, if this node is one of the writers.
+fn ours_to_warn(view: &View) -> Vec<(Key, String)> {
+    let mut writers = view.objects.nodes().filter(|(_, node)| node.is_up).take(WRITERS);
+    let is_writer = writers.any(|(name, _)| name == view.name);
+    view.objects.policies().filter(|_| is_writer).map(|(key, uid)| (key.clone(), uid.to_owned())).collect()
+}
+
+async fn warn(server: &Server, policy: &Key, uid: &str, period: u64) -> kube::Result<()> {
+    let resource = ApiResource::erase::<Event>(&());
+    let event = DynamicObject::new(&format!("overlay.{uid}.{period}"), &resource).data(json!({
+        "involvedObject": {
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "NetworkPolicy",
+            "namespace": policy.namespace,
+            "name": policy.name,
+            "uid": uid,
+        },
+        "type": "Warning",
+        "reason": "NotEnforced",
+        "message": "overlay does not enforce NetworkPolicies: all pods reach each other",
+        "source": { "component": "overlay" },
+        "count": 1,
+        "firstTimestamp": now(),
+        "lastTimestamp": now(),
+    }));
+    let events = Api::namespaced_with(server.client.clone(), &policy.namespace, &resource);
+    events.create(&PostParams::default(), &event).await.map(drop)
+}

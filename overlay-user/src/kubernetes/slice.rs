@@ -1,0 +1,116 @@
+//! `EndpointSlices`, of `discovery.k8s.io/v1` and of `v1beta1`: the tasks of services.
+
+use std::{borrow::Cow, collections::BTreeMap, net::IpAddr};
+
+use kube::{
+    Resource,
+    api::{ApiResource, ObjectMeta},
+    core::DynamicResourceScope,
+};
+use serde::Deserialize;
+
+use super::{
+    node::unicast,
+    objects::{Facts, Kind},
+    service::Port,
+    watch::Watched,
+};
+
+/// Its lists may be `null`.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct SliceObject {
+    metadata: ObjectMeta,
+    endpoints: Option<Vec<Endpoint>>,
+    ports: Option<Vec<Port>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Endpoint {
+    addresses: Vec<String>,
+    conditions: Conditions,
+    node_name: Option<String>,
+    /// `v1beta1` names the node here.
+    topology: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+struct Conditions {
+    ready: Option<bool>,
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+/// Some tasks of a service, all with the same ports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SliceFacts {
+    /// The name of the service, in the slice's namespace.
+    pub(super) service: String,
+    pub(super) ports: Vec<Port>,
+    pub(super) tasks: Vec<Task>,
+}
+
+/// An endpoint that answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Task {
+    pub(super) ip: IpAddr,
+    pub(super) node: String,
+    /// A task that is not ready is terminating, and serves only where no other does.
+    pub(super) is_ready: bool,
+}
+
+impl Watched for SliceObject {
+    const KIND: Kind = Kind::Slice;
+    const VERSIONS: &[&str] = &["v1", "v1beta1"];
+    const LABELS: &str = "!service.kubernetes.io/headless";
+
+    fn facts(self) -> Facts {
+        let service = self.metadata.labels.and_then(|mut labels| labels.remove("kubernetes.io/service-name"));
+        Facts::Slice(SliceFacts {
+            service: service.unwrap_or_default(),
+            ports: self.ports.unwrap_or_default(),
+            tasks: self.endpoints.iter().flatten().filter_map(Endpoint::task).collect(),
+        })
+    }
+}
+
+impl Endpoint {
+    fn task(&self) -> Option<Task> {
+        let Conditions { ready, serving, terminating } = self.conditions;
+        let is_ready = ready != Some(false);
+        let is_draining = serving != Some(false) && terminating == Some(true);
+        let node = self.node_name.as_ref().or_else(|| self.topology.get("kubernetes.io/hostname"));
+        // Further addresses have no meaning, says the API's reference.
+        let ip = unicast(self.addresses.first()?)?;
+        (is_ready || is_draining).then(|| Task { ip, node: node.cloned().unwrap_or_default(), is_ready })
+    }
+}
+
+impl Resource for SliceObject {
+    type DynamicType = ApiResource;
+    type Scope = DynamicResourceScope;
+
+    fn kind(resource: &ApiResource) -> Cow<'_, str> {
+        Cow::from(&resource.kind)
+    }
+
+    fn group(resource: &ApiResource) -> Cow<'_, str> {
+        Cow::from(&resource.group)
+    }
+
+    fn version(resource: &ApiResource) -> Cow<'_, str> {
+        Cow::from(&resource.version)
+    }
+
+    fn plural(resource: &ApiResource) -> Cow<'_, str> {
+        Cow::from(&resource.plural)
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}

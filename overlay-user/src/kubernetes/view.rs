@@ -1,0 +1,229 @@
+//! The cluster as this node sees it, made of the API server's objects and its own pods. Pure.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Announcement, NETWORK, PodError,
+    node::{self, NodeFacts},
+    objects::{Key, Kind, Objects},
+    pods::Pods,
+};
+use crate::{
+    cluster::{
+        Cluster, Endpoint, EndpointId, InvalidBlock, Network, Node, PodBlock, PodBlocks, Service, ServiceId,
+        SourceError, Wanted, host_name,
+    },
+    config::KubernetesSection,
+    tables::{event::Event, state::Problem},
+    util::words::list,
+};
+
+pub(super) struct View {
+    /// The name of this node.
+    pub(super) name: String,
+    settings: KubernetesSection,
+    pub(super) own: Announcement,
+    pub(super) objects: Objects,
+    pub(super) pods: Pods,
+    /// Why a kind cannot be read now.
+    pub(super) failures: BTreeMap<Kind, String>,
+    /// Why this node's announcement cannot be written.
+    pub(super) unannounced: Option<String>,
+    /// The nodes that were left out, each with the reason.
+    left_out: Vec<String>,
+    /// This node and the failure, as the agent last heard of them.
+    told_own: Option<Node>,
+    told_failure: Option<String>,
+}
+
+impl View {
+    pub(super) fn new(name: &str, settings: &KubernetesSection, own: Announcement, pods: Pods) -> Self {
+        Self {
+            name: name.to_owned(),
+            settings: settings.clone(),
+            own,
+            objects: Objects::default(),
+            pods,
+            failures: BTreeMap::new(),
+            unannounced: None,
+            left_out: Vec::new(),
+            told_own: None,
+            told_failure: None,
+        }
+    }
+
+    /// The changes since the last call. Those of services and pods cost only what they touch.
+    pub(super) fn news(&mut self) -> Vec<Event> {
+        let (mut events, failure) = match self.block() {
+            Ok(block) => (self.changes(&block), self.failure()),
+            // A store that was emptied has no Node of ours either: all that is known stays.
+            Err(why) => (self.pod_changes().into_iter().collect(), Some(why)),
+        };
+        if self.told_failure != failure {
+            self.told_failure.clone_from(&failure);
+            events.extend(
+                failure.map(|message| Event::SourceFailed(SourceError { message, line: None, column: None })),
+            );
+        }
+        events
+    }
+
+    fn changes(&mut self, block: &PodBlock) -> Vec<Event> {
+        self.pods.set_block(block);
+        let (changed, pods, own) = (self.objects.take_changed(), self.pod_changes(), Some(self.member()));
+        // A whole cluster ends a failure, and nothing else does.
+        let has_recovered = self.told_failure.is_some() && self.failure().is_none();
+        if changed.nodes || has_recovered || self.told_own != own {
+            (self.told_own, self.told_failure) = (own, None);
+            return vec![Event::Cluster(self.cluster(block))];
+        }
+        let services: BTreeMap<_, _> = changed.services.iter().map(|key| self.service(key)).collect();
+        pods.into_iter().chain((!services.is_empty()).then_some(Event::Services(services))).collect()
+    }
+
+    fn pod_changes(&mut self) -> Option<Event> {
+        Some(self.pods.take_changes()).filter(|pods| !pods.is_empty()).map(Event::Endpoints)
+    }
+
+    pub(super) fn add_endpoint(&mut self, wanted: &Wanted) -> Result<EndpointId, PodError> {
+        let block = self.block().map_err(PodError::NoBlock)?;
+        if wanted.host {
+            Ok(EndpointId::new(NETWORK, block.host_mac()))
+        } else {
+            self.pods.add(&block, wanted)
+        }
+    }
+
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let left_out = (!self.left_out.is_empty()).then(|| Problem {
+            code: "node_left_out",
+            message: format!("the pods of some nodes are out of reach: {}", list(&self.left_out)),
+            fix: "correct those Nodes or their agents' configuration, or delete them".to_owned(),
+        });
+        let unannounced = self.unannounced.clone().map(|message| Problem {
+            code: "not_announced",
+            message,
+            fix: "let the agent's account patch nodes/status".to_owned(),
+        });
+        left_out.into_iter().chain(unannounced).collect()
+    }
+
+    pub(super) fn note(&self) -> Option<Problem> {
+        let names = list(self.objects.policies().map(|(key, _)| key));
+        let which = if names.is_empty() { self.failures.get(&Kind::Policy)? } else { &names };
+        Some(Problem {
+            code: "network_policy",
+            message: format!("NetworkPolicies are not enforced, so all pods reach each other: {which}"),
+            fix: "do not rely on them for isolation".to_owned(),
+        })
+    }
+
+    /// Why the tables may be out of date.
+    fn failure(&self) -> Option<String> {
+        self.failures.iter().find(|(kind, _)| **kind != Kind::Policy).map(|(_, message)| message.clone())
+    }
+
+    /// This node's block, or why it has none.
+    fn block(&self) -> Result<PodBlock, String> {
+        if !self.objects.are_listed() {
+            return Err(self
+                .failure()
+                .unwrap_or_else(|| "the API server has not sent the cluster yet".to_owned()));
+        }
+        let name = &self.name;
+        let missing =
+            || format!("the cluster has no Node {name:?}; set NODE_NAME or node.name to this node's name");
+        self.objects
+            .node(name)
+            .ok_or_else(missing)?
+            .block
+            .clone()
+            .map_err(|error| format!("node {name} {error}"))
+    }
+
+    fn member(&self) -> Node {
+        node::member(&self.name, self.own.vteps, self.own.key)
+    }
+
+    fn service(&self, key: &Key) -> (ServiceId, Option<Service>) {
+        let service =
+            self.objects.service(key).and_then(|facts| facts.on(&self.name, &self.objects.slices_of(key)));
+        (ServiceId::namespaced(NETWORK, &key.namespace, &key.name), service)
+    }
+
+    fn cluster(&mut self, own: &PodBlock) -> Cluster {
+        let (mut blocks, mut left_out) = (PodBlocks::new(own), Vec::new());
+        let mut members = vec![(self.member(), own)];
+        for (name, facts) in self.objects.nodes().filter(|(name, _)| *name != self.name) {
+            match self.admit(name, facts, &mut blocks) {
+                Ok(member) => members.extend(member),
+                Err(why) => left_out.push(format!("{name} {why}")),
+            }
+        }
+        self.left_out = left_out;
+        let endpoints = members.iter().map(|(node, block)| host(node, block)).chain(self.pods.endpoints());
+        let services = self.objects.services().map(|(key, _)| self.service(key));
+        Cluster {
+            networks: [(NETWORK.to_owned(), self.network(own))].into(),
+            endpoints: endpoints.map(|endpoint| (endpoint.id(), endpoint)).collect(),
+            services: services.filter_map(|(id, service)| Some((id, service?))).collect(),
+            nodes: members.into_iter().map(|(node, _)| (node.name.clone(), node)).collect(),
+            blocks: [(NETWORK.to_owned(), blocks)].into(),
+            ..Cluster::default()
+        }
+    }
+
+    /// Adds another node's block. A new Node has no block and no address at first, and no pods either.
+    ///
+    /// The block of a node that cannot be reached is routed all the same: its packets are refused, and do not leave by
+    /// the host in clear.
+    fn admit<'f>(
+        &self,
+        name: &str,
+        facts: &'f NodeFacts,
+        blocks: &mut PodBlocks,
+    ) -> Result<Option<(Node, &'f PodBlock)>, String> {
+        let block = match &facts.block {
+            Ok(block) => block,
+            Err(InvalidBlock::Missing) => return Ok(None),
+            Err(error) => return Err(error.to_string()),
+        };
+        if let Some(subnet) =
+            block.subnets().iter().find(|subnet| self.own.vteps.iter().any(|ip| subnet.contains(&ip)))
+        {
+            return Err(format!("has the podCIDR {subnet}, which covers the underlay"));
+        }
+        blocks.add(block).map_err(|taken| format!("has a podCIDR that overlaps {taken} of another node"))?;
+        Ok(facts.member(name, self.own.port)?.map(|node| (node, block)))
+    }
+
+    fn network(&self, own: &PodBlock) -> Network {
+        Network {
+            name: NETWORK.to_owned(),
+            vni: self.settings.vni,
+            subnets: own.subnets().to_vec(),
+            gateways: own.gateways(),
+            mtu: self.settings.mtu,
+            encrypted: self.settings.encrypted,
+            flood: false,
+            multicast: false,
+            host: true,
+            egress: true,
+            routed: true,
+            internal: false,
+            label: None,
+        }
+    }
+}
+
+/// The endpoint of a node's host.
+fn host(node: &Node, block: &PodBlock) -> Endpoint {
+    Endpoint {
+        network: NETWORK.into(),
+        node: node.name.as_str().into(),
+        ips: block.host_ips(),
+        mac: block.host_mac(),
+        name: Some(host_name(&node.name)),
+        ..Endpoint::default()
+    }
+}

@@ -1,0 +1,162 @@
+//! Lists and watches the objects of each kind, and keeps the view equal to them.
+//!
+//! kube's watcher pages through the list, resumes from the last `resourceVersion` or bookmark, and lists again after
+//! 410 Gone. A new list takes effect only when it is whole, so a server that goes away deletes nothing.
+
+use std::{collections::BTreeMap, fmt::Debug, mem, pin::pin};
+
+use futures_util::StreamExt as _;
+use kube::{
+    Api, Resource,
+    api::{ApiResource, GroupVersionKind, ListParams, NotUsed, Object},
+    runtime::watcher::{self, Event, watcher},
+};
+use serde::de::DeserializeOwned;
+
+use super::{
+    Kubernetes,
+    client::{Backoff, Server, has_status},
+    node::NodeObject,
+    objects::{Facts, Key, Kind},
+    service::ServiceObject,
+    slice::SliceObject,
+};
+
+/// Objects of a kind, with the fields that are read here. Whole ones would take several times as long to decode.
+pub(super) trait Watched:
+    Resource<DynamicType = ApiResource> + Clone + Debug + DeserializeOwned + Send + 'static
+{
+    const KIND: Kind;
+    /// The versions of its API group, the preferred one first.
+    const VERSIONS: &[&str] = &["v1"];
+    /// A label selector.
+    const LABELS: &str = "";
+
+    /// The part of the object that the view keeps.
+    fn facts(self) -> Facts;
+
+    fn key(&self) -> Key {
+        let text = |field: &Option<String>| field.clone().unwrap_or_default();
+        Key { namespace: text(&self.meta().namespace), name: text(&self.meta().name) }
+    }
+
+    fn api(server: &Server, version: &str) -> Api<Self> {
+        let (group, kind, plural) = Self::KIND.names();
+        let resource =
+            ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural);
+        Api::all_with(server.client.clone(), &resource)
+    }
+}
+
+pub(super) type PolicyObject = Object<NotUsed, NotUsed>;
+
+impl Watched for PolicyObject {
+    const KIND: Kind = Kind::Policy;
+
+    fn facts(self) -> Facts {
+        Facts::Policy { uid: self.metadata.uid.unwrap_or_default() }
+    }
+}
+
+pub(super) fn spawn_all(engine: &Kubernetes, server: &Server) {
+    tokio::spawn(Watch::new(engine, server).run::<NodeObject>());
+    tokio::spawn(Watch::new(engine, server).run::<ServiceObject>());
+    tokio::spawn(Watch::new(engine, server).run::<SliceObject>());
+    tokio::spawn(Watch::new(engine, server).run::<PolicyObject>());
+}
+
+struct Watch {
+    engine: Kubernetes,
+    server: Server,
+    backoff: Backoff,
+    /// The pages of a list so far.
+    listed: BTreeMap<Key, Facts>,
+}
+
+impl Watch {
+    fn new(engine: &Kubernetes, server: &Server) -> Self {
+        Self {
+            engine: engine.clone(),
+            server: server.clone(),
+            backoff: Backoff::new(),
+            listed: BTreeMap::new(),
+        }
+    }
+
+    async fn run<W: Watched>(mut self) {
+        loop {
+            let version = self.reach::<W>().await;
+            let config = watcher::Config::default().labels(W::LABELS);
+            let mut events = pin!(watcher(W::api(&self.server, version), config));
+            while let Some(event) = events.next().await {
+                match event {
+                    Ok(event) => self.take(event),
+                    // A connection ended, or the server has forgotten our version. Neither is a fault by itself.
+                    Err(error @ (watcher::Error::WatchFailed(_) | watcher::Error::WatchError(_)))
+                        if !is_refusal(&error) =>
+                    {
+                        tracing::debug!(%error, "a watch ended");
+                        self.backoff.wait().await;
+                    }
+                    Err(error) => {
+                        self.fail(W::KIND, self.server.failure(&format!("watch {}", W::KIND), &error)).await;
+                        // An upgraded server may have dropped the version.
+                        if self.reach::<W>().await != version {
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn take<W: Watched>(&mut self, event: Event<W>) {
+        let (key, facts) = match event {
+            Event::Init => return self.listed.clear(),
+            Event::InitApply(object) => return drop(self.listed.insert(object.key(), object.facts())),
+            Event::InitDone => {
+                return self.engine.change(|view| view.objects.replace(W::KIND, mem::take(&mut self.listed)));
+            }
+            Event::Apply(object) => (object.key(), Some(object.facts())),
+            Event::Delete(object) => (object.key(), None),
+        };
+        self.backoff = Backoff::new();
+        // Most updates are of fields that are not read here, such as a node's heartbeat.
+        if self.engine.view().objects.set(W::KIND, &key, facts) {
+            self.engine.wake();
+        }
+    }
+
+    /// Waits until the server answers for a kind, and tells in which version. A watch that resumes says nothing.
+    async fn reach<W: Watched>(&mut self) -> &'static str {
+        loop {
+            let mut failure = String::new();
+            for version in W::VERSIONS {
+                let Err(error) = W::api(&self.server, version).list(&ListParams::default().limit(1)).await
+                else {
+                    self.engine.change(|view| view.failures.remove(&W::KIND));
+                    return version;
+                };
+                failure = self.server.failure(&format!("list {}", W::KIND), &error);
+                if !has_status(&error, 404) {
+                    break;
+                }
+            }
+            self.fail(W::KIND, failure).await;
+        }
+    }
+
+    async fn fail(&mut self, kind: Kind, failure: String) {
+        self.engine.change(|view| view.failures.insert(kind, failure));
+        self.backoff.wait().await;
+    }
+}
+
+/// Whether the server refused a watch, or sent what cannot be read.
+fn is_refusal(error: &watcher::Error) -> bool {
+    if let watcher::Error::WatchError(status) | watcher::Error::WatchFailed(kube::Error::Api(status)) = error
+    {
+        return status.code != 410;
+    }
+    matches!(error, watcher::Error::WatchFailed(kube::Error::SerdeError(_)))
+}

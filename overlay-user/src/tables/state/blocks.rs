@@ -1,0 +1,34 @@
+//! The tables of a network in which each node has a block of addresses: a route per node, and services behind the gateway.
+
+use std::net::SocketAddr;
+
+use crate::{
+    cluster::{Network, PodBlocks, Service},
+    tables::{Pool, PoolKey, Route, Tables},
+};
+
+impl Tables {
+    /// Routes the blocks of the other nodes.
+    pub(super) fn add_blocks(&mut self, network: &Network, blocks: &PodBlocks) {
+        let (vni, Some(gateway)) = (network.vni, network.gateway_mac()) else { return };
+        for (subnet, host, block) in blocks.others() {
+            self.routes.insert((vni, subnet), Route { vni, gateway, next: Some(host), block });
+        }
+    }
+
+    /// Adds the frontends of a service. Its virtual addresses lie outside the subnets, and have no station.
+    pub(super) fn add_frontends(&mut self, network: &Network, blocks: &PodBlocks, service: &Service) {
+        let (host, Some(gateway)) = (blocks.own().host_mac(), network.gateway_mac()) else { return };
+        // The host is the way to a task that is no pod. So the host's own flows to one return to it (`Flow::RETURNS`).
+        let by = |task: &SocketAddr| (*task, if blocks.contains(task.ip()) { gateway } else { host });
+        for frontend in &service.frontends {
+            let vip = self.vips.entry((network.vni, frontend.at.ip())).or_default();
+            for (guests, tasks) in [(false, Some(&frontend.tasks)), (true, frontend.guest_tasks.as_ref())] {
+                let Some(tasks) = tasks else { continue };
+                let key = PoolKey { protocol: frontend.protocol, port: frontend.at.port(), guests };
+                vip.pools
+                    .insert(key, Pool { tasks: tasks.iter().map(by).collect(), affinity: frontend.affinity });
+            }
+        }
+    }
+}
