@@ -14,7 +14,7 @@ use overlay_common::{
 use crate::{
     Verdict,
     encap::{self, By, To, Way},
-    from_container::{DHCP_V4, DHCP_V6, Dhcp},
+    from_container::{DHCP_V4, DHCP_V6, Dhcp, give},
     gateway, helpers,
     inner::Flow,
     maps,
@@ -43,13 +43,8 @@ pub(crate) fn from_container<'a>(pkt: Packet<'a>, port: &Port, local: bool) -> R
         }
         match fdb.delivery() {
             Fdb::UNDERLAY if fdb.flags() & Fdb::ENCRYPTED == 0 => {}
-            Fdb::PEER
-                if local
-                    && fdb.flags() & Fdb::HOST == 0
-                    && fdb.to() != pkt.ifindex()
-                    && !service::may_translate(fdb) =>
-            {
-                let verdict = helpers::redirect_peer(pkt, fdb.to())?;
+            Fdb::PEER if local && fdb.to() != pkt.ifindex() && !service::may_translate(fdb) => {
+                let verdict = give(pkt, fdb, true)?;
                 maps::count(Counter::ToLocal);
                 return Ok(Way::Straight(verdict));
             }

@@ -1,4 +1,4 @@
-//! The straight way of plain packets to a joined network or to another node's block, as of those within one: see `plain`.
+//! The straight way of plain packets by the gateway: to a joined network, to another node's block, or out. See `plain`.
 //!
 //! It leaves a packet as it is where anything about it takes a closer look, and changes it only once nothing can fail.
 
@@ -56,17 +56,28 @@ fn find(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, given: u64) ->
     let Addressed { family, to, ttl } = Addressed::read(&pkt).ok()?;
     let route = maps::route(vni, to).filter(|_| ttl > 1)?;
     let network = Network::behind(route);
-    let (mac, fdb) = if route.block != 0 {
+    let (mac, fdb) = if route.next.is_unicast() {
+        // A link-local address is a station's, though only the default route has it.
+        if MacAddr::of_link_local(to).is_some() {
+            return None;
+        }
         (block_mac(route.next.word(), route.block as u16, to), maps::fdb(network, route.next).ok()?)
-    } else if route.next.is_unicast() || given & SERVED != 0 && maps::net(vni)?.flags & Net::PUBLISHED != 0 {
-        // It goes out, or it may answer a guest, and then goes back the way that he came.
+    } else if given & SERVED != 0 && maps::net(vni)?.flags & Net::PUBLISHED != 0 {
+        // It may answer a guest, and then goes back the way that he came.
         return None;
     } else {
         maps::station(network, to)?
     };
-    let is_peer = fdb.delivery() == Fdb::PEER;
-    let special = if is_peer { Fdb::HOST | Fdb::PUBLISHED } else { Fdb::ENCRYPTED };
-    if fdb.flags() & special != 0 || is_peer && (given & LOCAL == 0 || service::may_translate(fdb)) {
+    // A host with published ports is no straight way out: the packet may be for a guest, or for a service behind the gateway.
+    let is_special = if fdb.delivery() == Fdb::PEER {
+        given & LOCAL == 0
+            || fdb.flags() & Fdb::PUBLISHED != 0
+            || fdb.to() == pkt.ifindex()
+            || service::may_translate(fdb)
+    } else {
+        fdb.flags() & Fdb::ENCRYPTED != 0
+    };
+    if is_special {
         return None;
     }
     let Ok(Room::Enough) = steps::room(&pkt, route.vni, fdb, &flow(family)) else { return None };
