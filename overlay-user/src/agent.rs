@@ -5,6 +5,7 @@
 
 mod anchor;
 mod attach;
+mod attachments;
 mod audit;
 mod bindings;
 mod configure;
@@ -31,6 +32,7 @@ mod node_keys;
 mod notify;
 mod outward;
 mod preflight;
+mod readiness;
 mod reconcile;
 mod registry;
 mod report;
@@ -50,9 +52,9 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 
-use self::{core::Agent, engine::Source, notify::Notify};
+use self::{core::Agent, engine::Source, notify::Notify, readiness::Heartbeat};
 use crate::{
-    api::{access::Admins, server, socket::ApiSocket},
+    api::{access::Admins, monitor::Monitor, server, socket::ApiSocket},
     config::Config,
     kernel::{
         datapath::bpf::OpenOptions,
@@ -89,6 +91,7 @@ async fn serve(paths: &Paths, config: Config) -> anyhow::Result<ExitCode> {
     let admins = Admins::resolve(&config.api.admins)?;
     // Before anything is changed: a second agent must not touch what the first installed.
     let socket = ApiSocket::bind(&paths.run_dir, config.api.group.as_deref())?;
+    let monitor = Monitor::bind(config.metrics.listen).await?;
     // Before anything is read: no change may fall between.
     let watch = Watch::start().context("cannot watch the network configuration")?;
     let options = OpenOptions {
@@ -116,17 +119,20 @@ async fn serve(paths: &Paths, config: Config) -> anyhow::Result<ExitCode> {
     tokio::spawn(probes.clone().run(agent.vxlan.port));
     let agent = Arc::new(Mutex::new(agent));
     let (done, stopped) = tokio::sync::oneshot::channel::<()>();
-    let api =
-        tokio::spawn(server::serve(socket, control::Handle::new(Arc::clone(&agent)), admins, async move {
-            // The sender is dropped when the loop ends: the same.
-            let _ended = stopped.await;
-        }));
+    let heartbeat = Heartbeat::new();
+    let handle = control::Handle::new(Arc::clone(&agent), &paths.run_dir, heartbeat.clone());
+    tokio::spawn(handle.clone().drain_queue());
+    tokio::spawn(monitor.serve(handle.clone()));
+    let api = tokio::spawn(server::serve(socket, handle, admins, async move {
+        // The sender is dropped when the loop ends: the same.
+        let _ended = stopped.await;
+    }));
     tokio::spawn(hosts::run(Arc::clone(&agent)));
     tokio::spawn(groups::run(Arc::clone(&agent), ear));
     tracing::info!(node = config.node.name, "running");
     let mut notify = Notify::from_env();
     notify.ready();
-    run_loop(&agent, source, watch, &probes, stop, &mut notify).await;
+    run_loop(&agent, source, watch, &probes, stop, &mut notify, &heartbeat).await;
     notify.stopping();
     agent.lock().await.health.keep_history();
     if let Some(gossip) = gossip {
@@ -146,10 +152,12 @@ async fn run_loop(
     probes: &Probes,
     mut stop: (Signal, Signal),
     notify: &mut Notify,
+    heartbeat: &Heartbeat,
 ) {
     let mut audit = interval(AUDIT);
     audit.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        heartbeat.beat();
         let is_settling = agent.lock().await.is_settling();
         select! {
             _ = stop.0.recv() => return,

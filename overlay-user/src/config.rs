@@ -18,6 +18,7 @@ mod api;
 mod encryption;
 mod gossip;
 mod log;
+mod metrics;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ pub use api::ApiSection;
 pub use encryption::EncryptionSection;
 pub use gossip::{GOSSIP_PORT, GossipSection};
 pub use log::{LogFormat, LogSection};
+pub use metrics::MetricsSection;
 
 /// The UDP port of VXLAN where the configuration names none (RFC 7348 section 5).
 pub const VXLAN_PORT: u16 = 4789;
@@ -51,6 +53,8 @@ pub struct Config {
     pub api: ApiSection,
     /// `[log]`
     pub log: LogSection,
+    /// `[metrics]`
+    pub metrics: MetricsSection,
     /// `[trace]`
     pub trace: TraceSection,
 }
@@ -209,7 +213,7 @@ impl Config {
     pub fn parse(text: &str, host_name: &str) -> Result<Self, DocumentError> {
         let document = Document::parse(text)?;
         let root = document.root();
-        root.only(&["node", "vxlan", "encryption", "cluster", "api", "log", "trace"])?;
+        root.only(&["node", "vxlan", "encryption", "cluster", "api", "log", "metrics", "trace"])?;
         Ok(Self {
             node: read_node(&root, host_name)?,
             vxlan: read_vxlan(&root)?,
@@ -217,6 +221,7 @@ impl Config {
             cluster: read_cluster(&root)?,
             api: api::read(&root)?,
             log: log::read(&root)?,
+            metrics: metrics::read(&root)?,
             trace: TraceSection { sample: read_sample(&root)? },
         })
     }

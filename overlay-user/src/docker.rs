@@ -21,7 +21,7 @@ mod key;
 mod leading;
 mod log;
 mod names;
-mod options;
+pub(crate) mod options;
 mod plugin;
 mod publish_label;
 mod remembered;

@@ -19,6 +19,7 @@ pub mod logging;
 mod manual;
 pub mod multicast;
 pub mod paths;
+pub mod plugin;
 pub mod tables;
 pub mod uninstall;
 pub mod util;

@@ -8,10 +8,13 @@ use overlay_user::{
     config::LogFormat,
     docker, logging,
     paths::Paths,
-    uninstall,
+    plugin, uninstall,
 };
 
 fn main() -> ExitCode {
+    if let Some(code) = plugin::run(&std::env::args_os().collect::<Vec<_>>()) {
+        return code;
+    }
     let entry = cli::Entry {
         agent: run_agent,
         upgrade: run_upgrade,

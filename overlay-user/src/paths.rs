@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+/// The default run directory.
+pub(crate) const RUN_DIR: &str = "/run/overlay";
+
 /// The file in an agent's run directory that names the data root of its Docker engine.
 pub(crate) const ENGINE_NOTE: &str = "engine";
 
@@ -21,7 +24,7 @@ pub struct Paths {
     #[arg(hide_env_values = true, help_heading = "Global options")]
     pub config: PathBuf,
     /// Where the agent's socket is
-    #[arg(long, global = true, value_name = "DIR", env = "OVERLAY_RUN_DIR", default_value = "/run/overlay")]
+    #[arg(long, global = true, value_name = "DIR", env = "OVERLAY_RUN_DIR", default_value = RUN_DIR)]
     #[arg(hide_env_values = true, help_heading = "Global options")]
     pub run_dir: PathBuf,
     /// Where the agent keeps its state

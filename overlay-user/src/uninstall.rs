@@ -5,6 +5,7 @@ use std::{fs, io, path::Path};
 use anyhow::bail;
 
 use crate::{
+    api::queue::DetachQueue,
     kernel::{
         datapath::bpf,
         firewall,
@@ -80,6 +81,7 @@ fn remove_devices() -> Result<(), String> {
 /// Removes a directory with what we keep in it; other files, and then the directory, stay.
 fn remove_files(dir: &Path) -> io::Result<()> {
     absent_is_done(fs::remove_file(dir.join("overlay.sock")))?;
+    DetachQueue::of(dir).remove()?;
     for name in [
         ENGINE_NOTE,
         "bindings.json",

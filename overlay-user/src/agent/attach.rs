@@ -71,6 +71,7 @@ async fn attach(agent: &Shared, id: &EndpointId, add: EndpointAdd, fds: &Namespa
         ifname: spec.container_name,
         host_ifname: spec.host_name,
         ports: Vec::new(),
+        attachment: add.attachment.clone(),
         for_guests: add.host && agent.is_for_guests(id),
     };
     if let Err(refusal) = agent.install(id, spec.pair, created, binding) {

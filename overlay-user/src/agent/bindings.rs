@@ -10,7 +10,7 @@ use overlay_common::hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::endpoint_ports::EndpointPort;
-use crate::{cluster::EndpointId, kernel::netns::OWN, util::files};
+use crate::{api::types::Attachment, cluster::EndpointId, kernel::netns::OWN, util::files};
 
 /// The version of the file's format.
 const VERSION: u32 = 2;
@@ -29,6 +29,9 @@ pub(super) struct Binding {
     /// The ports of this host that lead to it. The file has them beside the bindings.
     #[serde(skip)]
     pub(super) ports: Vec<EndpointPort>,
+    /// What a container runtime knows it by. The file has that beside the bindings, too.
+    #[serde(skip)]
+    pub(super) attachment: Option<Attachment>,
     /// Whether it is this host, for published ports and nothing else: containers do not reach the host by it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) for_guests: bool,
@@ -56,26 +59,36 @@ struct Document {
     checksum: String,
     bindings: ById,
     /// Earlier versions pass them over.
-    #[serde(default, skip_serializing_if = "Ports::is_empty")]
-    ports: Ports,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ports: Option<Section<Vec<EndpointPort>>>,
+    /// The same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    attachments: Option<Section<Attachment>>,
 }
 
-/// The ports of this host that lead to endpoints, with a checksum of their own.
-#[derive(Default, Serialize, Deserialize)]
-struct Ports {
+/// A later addition to the bindings. It has its own checksum, so that earlier versions still accept the file.
+#[derive(Serialize, Deserialize)]
+struct Section<T> {
     checksum: String,
-    by_id: BTreeMap<EndpointId, Vec<EndpointPort>>,
+    by_id: BTreeMap<EndpointId, T>,
 }
 
-impl Ports {
-    fn of(bindings: &ById) -> io::Result<Self> {
-        let led = bindings.iter().filter(|(_, binding)| !binding.ports.is_empty());
-        let by_id = led.map(|(id, binding)| (id.clone(), binding.ports.clone())).collect();
-        Ok(Self { checksum: checksum(&by_id)?, by_id })
+impl<T: Serialize> Section<T> {
+    /// One field of all bindings that have it; none where no binding has.
+    fn of(bindings: &ById, field: impl Fn(&Binding) -> Option<T>) -> io::Result<Option<Self>> {
+        let by_id = bindings.iter().filter_map(|(id, binding)| Some((id.clone(), field(binding)?))).collect();
+        Ok(Some(Self { checksum: checksum(&by_id)?, by_id }).filter(|section| !section.by_id.is_empty()))
     }
 
-    fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+    /// Puts the field back into the bindings; whether the section was whole.
+    fn restore(self, bindings: &mut ById, set: impl Fn(&mut Binding, T)) -> bool {
+        let is_whole = checksum(&self.by_id).is_ok_and(|sum| sum == self.checksum);
+        for (id, value) in self.by_id {
+            if let Some(binding) = bindings.get_mut(&id) {
+                set(binding, value);
+            }
+        }
+        is_whole
     }
 }
 
@@ -206,31 +219,32 @@ impl Bindings {
 
 /// What a file of these bindings holds.
 pub(super) fn text(bindings: &ById) -> io::Result<Vec<u8>> {
-    let (checksum, ports) = (checksum(bindings)?, Ports::of(bindings)?);
     Ok(serde_json::to_vec_pretty(&Document {
         version: VERSION,
-        checksum,
+        checksum: checksum(bindings)?,
         bindings: bindings.clone(),
-        ports,
+        ports: Section::of(bindings, |binding| {
+            Some(binding.ports.clone()).filter(|ports| !ports.is_empty())
+        })?,
+        attachments: Section::of(bindings, |binding| binding.attachment.clone())?,
     })?)
 }
 
 /// The version and the bindings of a file's text; none where it is not one that an agent wrote.
 pub(super) fn read(text: &[u8]) -> Option<(u32, ById)> {
-    let Document { version, checksum: sum, mut bindings, ports } = serde_json::from_slice(text).ok()?;
+    let Document { version, checksum: sum, mut bindings, ports, attachments } =
+        serde_json::from_slice(text).ok()?;
     let whole = match version {
         FORMER => true,
         VERSION => {
-            let are_whole = ports.is_empty() || checksum(&ports.by_id).ok()? == ports.checksum;
-            are_whole && checksum(&bindings).ok()? == sum
+            checksum(&bindings).ok()? == sum
+                && ports.is_none_or(|all| all.restore(&mut bindings, |binding, ports| binding.ports = ports))
+                && attachments.is_none_or(|all| {
+                    all.restore(&mut bindings, |binding, one| binding.attachment = Some(one))
+                })
         }
         _ => false,
     };
-    for (id, leads) in ports.by_id {
-        if let Some(binding) = bindings.get_mut(&id) {
-            binding.ports = leads;
-        }
-    }
     whole.then_some((version, bindings))
 }
 
@@ -246,7 +260,7 @@ mod tests {
     fn binding() -> Binding {
         let port = EndpointPort { protocol: Protocol::Tcp, address: None, port: 8080, target: 80 };
         let (netns, ifname, host_ifname) = ("/run/netns/a".into(), "eth0".into(), "ovabc".into());
-        Binding { netns, ifname, host_ifname, ports: vec![port], for_guests: false }
+        Binding { netns, ifname, host_ifname, ports: vec![port], attachment: None, for_guests: false }
     }
 
     #[test]
@@ -263,6 +277,17 @@ mod tests {
         assert!(!text.contains("ports"), "as an earlier version wrote it: {text}");
         bindings.remove(&id).expect("was there");
         assert_eq!(Bindings::open(dir.path()).iter().count(), 0);
+    }
+
+    #[test]
+    fn an_attachment_is_kept_where_earlier_versions_ignore_it() {
+        let attachment = Attachment { config: "pods".into(), container: "c1".into(), ifname: "eth0".into() };
+        let of = |binding| ById::from([("blue.02420a010001".parse().expect("an id"), binding)]);
+        let attached = of(Binding { attachment: Some(attachment), ..binding() });
+        let text = String::from_utf8(text(&attached).expect("written")).expect("UTF-8");
+        assert_eq!(read(text.as_bytes()), Some((VERSION, attached)));
+        assert_eq!(read(text.replace("attachments", "unknown").as_bytes()), Some((VERSION, of(binding()))));
+        assert_eq!(read(text.replace("pods", "pots").as_bytes()), None);
     }
 
     #[test]

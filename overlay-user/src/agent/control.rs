@@ -2,9 +2,10 @@
 
 mod published;
 mod routes;
+mod runtime;
 mod services;
 
-use std::{future::Future, sync::Arc};
+use std::{future::Future, path::Path, sync::Arc};
 
 use super::{Shared, attach, endpoint_ports, ipam, keys, members, registry, report, ways};
 use crate::{
@@ -27,11 +28,11 @@ use crate::{
 
 /// The API's way to the agent.
 #[derive(Clone)]
-pub(super) struct Handle(Shared);
+pub(super) struct Handle(Shared, Arc<runtime::Runtimes>);
 
 impl Handle {
-    pub(super) const fn new(agent: Shared) -> Self {
-        Self(agent)
+    pub(super) fn new(agent: Shared, run_dir: &Path, heartbeat: super::Heartbeat) -> Self {
+        Self(agent, Arc::new(runtime::Runtimes::new(run_dir, heartbeat)))
     }
 
     /// Does something as a whole: the client may go away, what was begun is finished.

@@ -32,7 +32,7 @@ pub(super) async fn publish(agent: &Shared, id: &EndpointId, asked: &PortsPublis
     let until = Instant::now() + MOST;
     loop {
         let mut agent = agent.lock().await;
-        match agent.lacks_way(id).filter(|_| asked.when_out) {
+        match agent.known(id).filter(|_| asked.when_out).and_then(|(_, network)| agent.lacks_way(network)) {
             None => return agent.lead(id, asked).await,
             Some(why) if Instant::now() >= until => return Err(why),
             Some(_) => {}
@@ -53,24 +53,24 @@ impl Agent {
         self.state.cluster().is_some_and(|cluster| cluster.has_hosts(network))
     }
 
-    /// Why an endpoint does not get out by this host yet, where its network is to let it.
-    fn lacks_way(&self, id: &EndpointId) -> Option<Refusal> {
-        let (_, network) = self.known(id).filter(|(_, network)| self.has_hosts(network))?;
-        let is_there = self.bindings.iter().any(|(own, binding)| {
+    /// Why containers do not get out by this host yet, where their network is to let them.
+    pub(super) fn lacks_way(&self, network: &Network) -> Option<Refusal> {
+        if !self.has_hosts(network) {
+            return None;
+        }
+        let own = self.bindings.iter().find(|(own, binding)| {
             binding.is_host() && own.network() == network.name && self.state.bound(own).is_some()
         });
-        if is_there && self.is_filter_held() {
+        // Only its own rules count: those of ports change all the time in a busy cluster.
+        let mut guarded = self.filter.iter().flat_map(|rules| &rules.ways);
+        let is_guarded = own.is_some_and(|(_, binding)| guarded.any(|way| way.device == binding.ifname));
+        if is_guarded && self.health.problem("filter").is_none() {
             return None;
         }
         let known = ["host", "filter"].into_iter().find_map(|code| self.health.problem(code));
         let why = known.map_or("see `overlay status`", |problem| &problem.message);
         let network = quoted(network.label.as_ref().unwrap_or(&network.name));
         Some(Refusal::unavailable(format!("containers of {network} do not get out by this host: {why}")))
-    }
-
-    /// Whether the packet filter has the rules that are wanted.
-    fn is_filter_held(&self) -> bool {
-        self.filter.as_ref() == Some(&self.rules()) && self.health.problem("filter").is_none()
     }
 
     async fn lead(&mut self, id: &EndpointId, asked: &PortsPublish) -> Answer<()> {

@@ -92,7 +92,7 @@ pub(super) fn line(agent: &Agent) -> String {
 }
 
 /// What is wrong: with what the state says, with the kernel, with what the agent could not do.
-fn problems(agent: &Agent) -> Vec<Problem> {
+pub(super) fn problems(agent: &Agent) -> Vec<Problem> {
     let known = agent.state.problems();
     let mut problems: Vec<Problem> = known
         .iter()

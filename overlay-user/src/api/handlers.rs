@@ -2,6 +2,7 @@
 
 pub(super) mod endpoints;
 pub(super) mod routes;
+pub(super) mod runtime;
 pub(super) mod services;
 
 use super::{
@@ -309,6 +310,7 @@ pub(super) async fn endpoint_add<C: Control>(
     let fds = connection.fds.take();
     let namespace = if add.is_here() { NamespaceFds::own() } else { NamespaceFds::from_received(fds) };
     match namespace {
+        Ok(namespace) if add.attachment.is_some() => created(control.attachment_add(add, namespace).await),
         Ok(namespace) => created(control.endpoint_add(add, namespace).await),
         Err(error) => Refusal::invalid(error.to_string()).into_response(),
     }

@@ -60,6 +60,11 @@ pub(super) fn router<C: Control>(control: C, admins: Admins) -> Router {
         .routes(routes!(handlers::routes::route_delete))
         .routes(routes!(handlers::network_label))
         .routes(routes!(handlers::notes))
+        .routes(routes!(handlers::runtime::attachments))
+        .routes(routes!(handlers::runtime::attachment_delete))
+        .routes(routes!(handlers::runtime::healthz))
+        .routes(routes!(handlers::runtime::readyz))
+        .routes(routes!(handlers::runtime::metrics))
         .routes(routes!(handlers::openapi))
         .split_for_parts();
     router

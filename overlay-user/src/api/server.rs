@@ -5,6 +5,7 @@ use super::{
     fdstream::{Connection, FdStream},
     places::Places,
     router::router,
+    runtime::RuntimeControl,
     socket::ApiSocket,
     types::{
         Accepted, Change, DropInfo, EndpointAdd, EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall,
@@ -82,7 +83,7 @@ pub type Answer<T> = Result<T, Refusal>;
 ///
 /// A handler may be dropped at any await, when its client goes away; what must be done as a whole belongs into
 /// a task of its own.
-pub trait Control: Clone + Send + Sync + 'static {
+pub trait Control: RuntimeControl + Clone + Send + Sync + 'static {
     /// How the node is.
     fn status(&self) -> impl Future<Output = Answer<Status>> + Send;
     /// All networks.

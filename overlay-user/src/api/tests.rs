@@ -4,6 +4,7 @@ mod access;
 mod crowd;
 mod fake;
 mod openapi;
+mod runtime;
 
 use super::{
     access::Admins,

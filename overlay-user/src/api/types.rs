@@ -1,5 +1,6 @@
 //! What travels over the API. Keys are stable; more may be added.
 
+mod attachment;
 mod cluster;
 mod docker;
 mod dump;
@@ -9,6 +10,7 @@ mod published;
 mod route;
 mod service;
 
+pub use attachment::{Attachment, AttachmentInfo};
 pub use cluster::{
     Accepted, Change, ChangeKind, GossipStatus, KeyInfo, KeyInstall, KeyInstalled, NodeInfo, NodeKey,
     NodeState, Ping,
@@ -326,6 +328,9 @@ pub struct EndpointAdd {
     /// Whether the container gets no default route by the network's gateway.
     #[serde(default, skip_serializing_if = "is_false")]
     pub no_default_route: bool,
+    /// What a container runtime will know the endpoint by.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attachment: Option<Attachment>,
 }
 
 impl EndpointAdd {

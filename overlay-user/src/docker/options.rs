@@ -18,21 +18,21 @@ const ALIASES: [(&str, &str); 2] =
 
 /// The options of a network, read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Options {
+pub(crate) struct Options {
     /// Its VNI; without one the agent chooses.
-    pub(super) vni: Option<Vni>,
+    pub(crate) vni: Option<Vni>,
     /// The MTU of its containers; without one it follows the underlay.
-    pub(super) mtu: Option<u16>,
+    pub(crate) mtu: Option<u16>,
     /// Whether its frames are encrypted between nodes; Docker's own driver has the same word for it.
-    pub(super) encrypted: Option<bool>,
+    pub(crate) encrypted: Option<bool>,
     /// Whether its containers get out by their host, as our networks do, and not by Docker's bridge.
-    pub(super) egress: bool,
+    pub(crate) egress: bool,
     /// Whether its containers have no way out.
-    pub(super) internal: bool,
+    pub(crate) internal: bool,
     /// Whether it is without broadcast and multicast.
-    pub(super) no_multicast: bool,
+    pub(crate) no_multicast: bool,
     /// The network of the cluster that it is; without one it is one of its own.
-    pub(super) network: Option<String>,
+    pub(crate) network: Option<String>,
 }
 
 impl Options {
@@ -41,7 +41,7 @@ impl Options {
     /// # Errors
     ///
     /// Where one is not known, or is not what it must be.
-    pub(super) fn read<'o>(options: impl IntoIterator<Item = (&'o str, &'o str)>) -> Result<Self, Refusal> {
+    pub(crate) fn read<'o>(options: impl IntoIterator<Item = (&'o str, &'o str)>) -> Result<Self, Refusal> {
         let mut read = Self::default();
         for (given, value) in options {
             let alias = ALIASES.iter().find(|(alias, _)| *alias == given);

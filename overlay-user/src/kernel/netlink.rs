@@ -5,6 +5,7 @@
 
 pub mod anchor;
 mod cards;
+pub(crate) mod container;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod ethtool;
@@ -12,6 +13,7 @@ pub(super) mod generic;
 pub mod headroom;
 pub mod links;
 pub mod routes;
+pub(crate) mod shaping;
 pub mod socket;
 pub mod sysctl;
 pub(crate) mod tc;
@@ -41,7 +43,11 @@ impl Host {
     ///
     /// Needs a tokio runtime.
     pub fn open() -> Result<Self, RtnlError> {
-        Ok(Self { rtnl: Rtnl::open()?, managed: BTreeSet::new(), lost: BTreeSet::new() })
+        Ok(Self::over(Rtnl::open()?))
+    }
+
+    fn over(rtnl: Rtnl) -> Self {
+        Self { rtnl, managed: BTreeSet::new(), lost: BTreeSet::new() }
     }
 }
 

@@ -13,6 +13,7 @@ mod gossip;
 mod groups;
 mod maps;
 mod netlink;
+mod plugins;
 mod requests;
 mod start;
 mod system;
@@ -21,13 +22,15 @@ pub use decoder::{Decoder, read};
 pub use start::choose;
 
 /// The decoders of the product.
-pub const ALL: [Decoder; 15] = [
+pub const ALL: [Decoder; 17] = [
     files::CONFIG,
     files::CLUSTER,
     files::BINDINGS,
     bodies::BODIES,
     requests::REQUESTS,
     docker::DOCKER,
+    plugins::CNI,
+    plugins::NETAVARK,
     answers::ANSWERS,
     netlink::ROUTES,
     netlink::FILTERS,

@@ -12,12 +12,13 @@ use std::{
 use overlay_user::{
     api::{
         access::Admins,
+        runtime::RuntimeControl,
         server::{Answer, Control, Refusal, serve},
         socket::ApiSocket,
         socket_path,
         types::{
-            Accepted, Change, DropInfo, EndpointAdd, EndpointLabels, IpamFault, IpamInfo, KeyInfo,
-            KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate, NetworkInfo,
+            Accepted, AttachmentInfo, Change, DropInfo, EndpointAdd, EndpointLabels, IpamFault, IpamInfo,
+            KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate, NetworkInfo,
             NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish, PublishedCreate, PublishedInfo,
             Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, Status, Table,
         },
@@ -52,6 +53,8 @@ pub(crate) const REQUESTS: Decoder = Decoder {
         "/v1/services",
         "/v1/routes",
         "/v1/published",
+        "/v1/attachments",
+        "/metrics",
         "/v1/dump/",
         "%2e",
         "0\r\n\r\n",
@@ -86,6 +89,24 @@ struct Nothing;
 
 fn refused<T>() -> Answer<T> {
     Err(Refusal::conflict("nothing is here"))
+}
+
+impl RuntimeControl for Nothing {
+    async fn attachments(&self) -> Vec<AttachmentInfo> {
+        Vec::new()
+    }
+    async fn attachment_add(&self, _: EndpointAdd, _: NamespaceFds) -> Answer<LabelledEndpoint> {
+        refused()
+    }
+    async fn attachment_delete(&self, _: String) -> Answer<()> {
+        Ok(())
+    }
+    fn alive(&self) -> Answer<()> {
+        Ok(())
+    }
+    async fn ready(&self) -> Answer<()> {
+        refused()
+    }
 }
 
 impl Control for Nothing {

@@ -97,9 +97,9 @@ fn merged(document: &Value, parts: &[Value]) -> Value {
 fn assert_foreseen(document: &Value, operation: &Value, status: u16, body: &Value, what: &str) {
     let response = &operation["responses"][status.to_string()];
     assert!(response.is_object(), "{what}: {status} is not in the document");
-    match response.get("content") {
+    match response["content"].get("application/json") {
         Some(content) => {
-            let schema = &content["application/json"]["schema"];
+            let schema = &content["schema"];
             let found = faults(document, schema, body, "answer");
             assert!(found.is_empty(), "{what}: {status}: {found:?}");
         }

@@ -203,12 +203,17 @@ async fn set_mtu(rtnl: &Rtnl, ifindex: Ifindex, mtu: u16) -> Result<(), VethErro
     }
 }
 
-fn check(spec: &VethSpec) -> Result<(), VethError> {
-    let name = &spec.container_name;
+/// Checks the name of a container's interface.
+pub(crate) fn check_ifname(name: &str) -> Result<(), VethError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(plain) || name == "." || name == ".." {
-        return Err(VethError::BadName(name.clone()));
+        return Err(VethError::BadName(name.to_owned()));
     }
+    Ok(())
+}
+
+fn check(spec: &VethSpec) -> Result<(), VethError> {
+    check_ifname(&spec.container_name)?;
     match spec.ips.iter().find(|ip| ip.addr().is_ipv6()) {
         Some(ip) if spec.mtu < MIN_IPV6_MTU => Err(VethError::MtuTooSmall { mtu: spec.mtu, ip: *ip }),
         _ => Ok(()),

@@ -1,0 +1,126 @@
+//! `/metrics`: the agent's listings in the text format of Prometheus.
+//!
+//! No label names a node, an endpoint or a service, so the number of series does not grow with the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    server::{Answer, Control},
+    types::{DropInfo, NodeState, Status},
+};
+
+/// <https://prometheus.io/docs/instrumenting/exposition_formats/>
+pub(super) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const NODE_STATES: [(NodeState, &str); 7] = [
+    (NodeState::This, "self"),
+    (NodeState::Known, "known"),
+    (NodeState::Unroutable, "unroutable"),
+    (NodeState::Upgrading, "upgrading"),
+    (NodeState::AgentDown, "agent_down"),
+    (NodeState::Dead, "dead"),
+    (NodeState::Gone, "gone"),
+];
+
+/// Asks the agent, and writes the page.
+pub(super) async fn collect(control: &impl Control) -> Answer<String> {
+    let (status, drops) = (control.status().await?, control.drops().await?);
+    let (nodes, networks) = (control.nodes().await?, control.networks().await?);
+    let is_ready = control.ready().await.is_ok();
+    let mut page = Page::default();
+    page.single("ready", "1 if this node can give containers a working network.", is_ready.into());
+    page.status(&status);
+    page.drops(&drops, &networks.iter().map(|network| network.name.as_str()).collect());
+    let count = |state| nodes.iter().filter(|node| node.state == state).count() as u64;
+    let by_state = NODE_STATES.map(|(state, name)| ([name], count(state)));
+    page.family("nodes", "Nodes, as this node sees them.", ["state"], by_state);
+    Ok(page.0.join("\n") + "\n")
+}
+
+/// The lines of the page.
+#[derive(Default)]
+struct Page(Vec<String>);
+
+impl Page {
+    fn status(&mut self, status: &Status) {
+        let Status { source, counts, audit, .. } = status;
+        let build = [([status.version.as_str(), source.engine.as_str()], 1)];
+        self.family("build_info", "The agent's version and engine.", ["version", "engine"], build);
+        self.single("source_up", "1 if the source of the cluster can be read.", source.ok.into());
+        let problems = sums(status.problems.iter().map(|problem| ([problem.code.as_str()], 1)));
+        self.family("problems", "Problems that overlay status shows.", ["code"], problems);
+        self.single("networks", "Networks.", counts.networks as u64);
+        self.single("services", "Services.", counts.services as u64);
+        self.single("endpoints", "Endpoints that this node knows.", counts.endpoints as u64);
+        self.single("attached_endpoints", "Endpoints attached on this node.", counts.ports as u64);
+        self.family("frames_total", "Frames forwarded or answered.", ["action"], by_key(&status.forwarded));
+        self.single("audits_total", "Comparisons of the kernel with the desired state.", audit.runs);
+        self.family(
+            "repairs_total",
+            "Changes by others that were repaired.",
+            ["kind"],
+            by_key(&audit.by_kind),
+        );
+    }
+
+    /// Drops under the VNI of no network share the empty label: a sender must not be able to make series.
+    fn drops(&mut self, drops: &[DropInfo], networks: &BTreeSet<&str>) {
+        let samples = sums(drops.iter().map(|drop| {
+            let network = drop.network.as_deref().filter(|name| networks.contains(name));
+            ([drop.reason.as_str(), network.unwrap_or_default()], drop.count)
+        }));
+        self.family("dropped_frames_total", "Frames dropped.", ["reason", "network"], samples);
+    }
+
+    fn single(&mut self, name: &str, help: &str, value: u64) {
+        self.family(name, help, [], [([], value)]);
+    }
+
+    /// Label values are our own words or checked names, so none needs escaping.
+    fn family<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        keys: [&str; N],
+        samples: impl IntoIterator<Item = ([&'a str; N], u64)>,
+    ) {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        self.0.extend([format!("# HELP overlay_{name} {help}"), format!("# TYPE overlay_{name} {kind}")]);
+        for (values, count) in samples {
+            let pairs: Vec<_> =
+                keys.iter().zip(values).map(|(key, value)| format!("{key}=\"{value}\"")).collect();
+            let labels = if N == 0 { String::new() } else { format!("{{{}}}", pairs.join(",")) };
+            self.0.push(format!("overlay_{name}{labels} {count}"));
+        }
+    }
+}
+
+fn by_key(counts: &BTreeMap<String, u64>) -> impl Iterator<Item = ([&str; 1], u64)> {
+    counts.iter().map(|(key, count)| ([key.as_str()], *count))
+}
+
+fn sums<K: Ord>(samples: impl Iterator<Item = (K, u64)>) -> BTreeMap<K, u64> {
+    let mut sums = BTreeMap::new();
+    for (key, count) in samples {
+        *sums.entry(key).or_default() += count;
+    }
+    sums
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_vnis_make_no_series() {
+        let drop =
+            |network: &str| DropInfo { reason: "malformed".into(), network: Some(network.into()), count: 2 };
+        let mut page = Page::default();
+        page.drops(&["blue", "vni 7", "vni 8"].map(drop), &["blue"].into());
+        let expected = [
+            r#"overlay_dropped_frames_total{reason="malformed",network=""} 4"#,
+            r#"overlay_dropped_frames_total{reason="malformed",network="blue"} 2"#,
+        ];
+        assert_eq!(page.0[2..], expected);
+    }
+}

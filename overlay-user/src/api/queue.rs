@@ -1,0 +1,46 @@
+//! Detachments that wait for the agent.
+//!
+//! A runtime must be able to stop containers while the agent is down: a full node has no room to start it otherwise
+//! (cilium/cilium#22067). Each entry is an empty file named by a hash of the attachment, so none is ever half-written.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use overlay_common::hash::fnv1a;
+
+use super::types::Attachment;
+use crate::util::files::absent_is_done;
+
+/// The queue in an agent's run directory.
+#[derive(Clone, Debug)]
+pub(crate) struct DetachQueue(PathBuf);
+
+impl DetachQueue {
+    pub(crate) fn of(run_dir: &Path) -> Self {
+        Self(run_dir.join("detach"))
+    }
+
+    /// The file that stands for an attachment.
+    pub(crate) fn entry(&self, attachment: &Attachment) -> PathBuf {
+        self.0.join(format!("{:016x}", fnv1a(attachment.to_string().bytes())))
+    }
+
+    /// Queues a detachment. Without a run directory no agent has run since boot, so nothing is attached.
+    pub(crate) fn push(&self, attachment: &Attachment) -> io::Result<()> {
+        match fs::create_dir(&self.0) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => absent_is_done(Err(error)),
+            Ok(()) | Err(_) => fs::write(self.entry(attachment), ""),
+        }
+    }
+
+    pub(crate) fn entries(&self) -> Vec<PathBuf> {
+        fs::read_dir(&self.0).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    }
+
+    /// Removes the queue with its entries.
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        absent_is_done(fs::remove_dir_all(&self.0))
+    }
+}

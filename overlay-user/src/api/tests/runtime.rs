@@ -1,0 +1,30 @@
+//! What the fake answers container runtimes.
+
+use super::fake::{Fake, web};
+use crate::{
+    api::{
+        runtime::RuntimeControl,
+        server::{Answer, Control as _},
+        types::{Attachment, AttachmentInfo, EndpointAdd, LabelledEndpoint},
+    },
+    kernel::netns::NamespaceFds,
+};
+
+impl RuntimeControl for Fake {
+    async fn attachments(&self) -> Vec<AttachmentInfo> {
+        let attachment = Attachment { config: "blue".into(), container: "c1".into(), ifname: "eth0".into() };
+        vec![AttachmentInfo { attachment, endpoint: web().info.id }]
+    }
+    async fn attachment_add(&self, add: EndpointAdd, namespace: NamespaceFds) -> Answer<LabelledEndpoint> {
+        self.endpoint_add(add, namespace).await
+    }
+    async fn attachment_delete(&self, id: String) -> Answer<()> {
+        self.endpoint_delete(id).await
+    }
+    fn alive(&self) -> Answer<()> {
+        Ok(())
+    }
+    async fn ready(&self) -> Answer<()> {
+        Ok(())
+    }
+}

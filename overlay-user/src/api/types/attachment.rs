@@ -1,0 +1,33 @@
+//! Endpoints as container runtimes know them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What a container runtime knows an endpoint by (CNI specification, section 3).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Attachment {
+    /// The name of the runtime's network configuration.
+    pub config: String,
+    /// The runtime's ID of the container.
+    pub container: String,
+    /// The name of the interface in the container.
+    pub ifname: String,
+}
+
+/// Its identifier: `CONFIG:CONTAINER:IFNAME`.
+impl fmt::Display for Attachment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.config, self.container, self.ifname)
+    }
+}
+
+/// An attachment on this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AttachmentInfo {
+    /// What the runtime knows it by.
+    pub attachment: Attachment,
+    /// The identifier of its endpoint.
+    pub endpoint: String,
+}

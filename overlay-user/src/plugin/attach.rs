@@ -1,0 +1,174 @@
+//! Attaches a container: interface, host ports and bandwidth limits, all or nothing.
+
+use std::{net::IpAddr, path::Path};
+
+use ipnet::IpNet;
+use overlay_common::hash::fnv1a;
+use serde::de::IgnoredAny;
+
+use super::{Code, Result, agent::Agent, name::endpoint_name};
+use crate::{
+    api::{
+        client::{ATTACH_TIMEOUT, ClientError, segment},
+        types::{Attachment, EndpointAdd, EndpointInfo, PortPublish, PortsPublish},
+    },
+    kernel::{
+        netlink::{
+            container::{Container, Interface},
+            links::Link,
+            shaping::Limit,
+            socket::RtnlError,
+        },
+        netns::{self, NamespaceFds},
+    },
+    util::words::quoted,
+};
+
+/// What a runtime asks for.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) attachment: Attachment,
+    pub(super) network: String,
+    pub(super) netns: String,
+    /// What people call the container.
+    pub(super) name: String,
+    pub(super) ips: Vec<String>,
+    pub(super) mac: Option<String>,
+    pub(super) ports: Vec<PortPublish>,
+    pub(super) ingress: Option<Limit>,
+    pub(super) egress: Option<Limit>,
+}
+
+/// What the container has got.
+pub(super) struct Attached {
+    pub(super) endpoint: EndpointInfo,
+    pub(super) interface: Interface,
+    gateways: Vec<IpAddr>,
+}
+
+impl Attached {
+    /// Its addresses, each with the gateway of its subnet.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (IpNet, Option<IpAddr>)> {
+        let gateway = |address: &IpNet| self.gateways.iter().copied().find(|ip| address.contains(ip));
+        self.interface.addresses.iter().map(move |address| (*address, gateway(address)))
+    }
+}
+
+/// A host port as runtimes write it: an empty protocol is TCP, an empty address is every address.
+pub(super) fn host_port(protocol: &str, address: &str, port: u16, target: u16) -> PortPublish {
+    let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_ascii_lowercase() };
+    PortPublish {
+        protocol,
+        address: (!address.is_empty()).then(|| address.to_owned()),
+        port,
+        last: None,
+        target,
+    }
+}
+
+/// Connects to a container's namespace.
+pub(super) fn enter(path: &str) -> Result<Container> {
+    Ok(Container::connect(&netns::open(Path::new(path))?)?)
+}
+
+/// The name of the device in the container that limits what an attachment receives.
+pub(super) fn ifb_name(attachment: &Attachment) -> String {
+    format!("ifb{:08x}", fnv1a(attachment.to_string().bytes()) as u32)
+}
+
+impl Request {
+    /// Attaches the container. After an error nothing of it is left.
+    pub(super) async fn attach(&self, agent: &Agent, container: &Container) -> Result<Attached> {
+        if container.link(&self.attachment.ifname).await?.is_some() {
+            return Err(Code::Conflict.error(format!(
+                "the container has an interface {} already; detach that one, or choose another name",
+                quoted(&self.attachment.ifname)
+            )));
+        }
+        // The agent gets a netlink socket of its own: two readers would take each other's answers.
+        let namespace = netns::open(Path::new(&self.netns))?;
+        let add = async || {
+            let added = self.add_endpoint(agent, &namespace).await;
+            // An agent that refuses has undone its work. One that stopped half-way has not.
+            if matches!(
+                added,
+                Err(ClientError::Broken(_) | ClientError::TimedOut(_) | ClientError::BadAnswer(_))
+            ) {
+                self.undo(agent, container).await;
+            }
+            added
+        };
+        let attached = self.complete(agent, container, agent.retry(add).await?).await;
+        if attached.is_err() {
+            self.undo(agent, container).await;
+        }
+        attached
+    }
+
+    async fn add_endpoint(
+        &self,
+        agent: &Agent,
+        namespace: &NamespaceFds,
+    ) -> Result<EndpointInfo, ClientError> {
+        let add = EndpointAdd {
+            network: self.network.clone(),
+            ifname: self.attachment.ifname.clone(),
+            ips: self.ips.clone(),
+            mac: self.mac.clone(),
+            name: Some(endpoint_name(&self.name)),
+            netns: self.netns.clone(),
+            attachment: Some(self.attachment.clone()),
+            ..EndpointAdd::default()
+        };
+        agent.client.post("/v1/endpoints", &add, &namespace.as_fds(), ATTACH_TIMEOUT).await
+    }
+
+    async fn complete(
+        &self,
+        agent: &Agent,
+        container: &Container,
+        endpoint: EndpointInfo,
+    ) -> Result<Attached> {
+        let interface = container.interface(&self.attachment.ifname).await?;
+        let interface = interface.ok_or_else(|| {
+            Code::TryAgain.error("the new interface was deleted at once; start the container again")
+        })?;
+        self.limit(container, &interface.link).await.map_err(|error| {
+            Code::Failed.error(format!(
+                "cannot limit the bandwidth: {error}; the kernel needs sch_tbf, sch_ingress, cls_u32, act_mirred and ifb"
+            ))
+        })?;
+        let network = agent.network(&endpoint.network).await?;
+        // Without ports too: the answer waits for the way out, which a new network does not have yet.
+        if network.host || network.egress || !self.ports.is_empty() {
+            let path = format!("/v1/endpoints/{}/ports", segment(&endpoint.id));
+            let ports = PortsPublish { ports: self.ports.clone(), when_out: true };
+            let IgnoredAny =
+                agent.retry(async || agent.client.post(&path, &ports, &[], ATTACH_TIMEOUT).await).await?;
+        }
+        let gateways = network.gateways.iter().filter_map(|ip| ip.parse().ok()).collect();
+        Ok(Attached { endpoint, interface, gateways })
+    }
+
+    async fn limit(&self, container: &Container, link: &Link) -> Result<(), RtnlError> {
+        if let Some(limit) = self.egress {
+            container.limit_egress(link, limit).await?;
+        }
+        if let Some(limit) = self.ingress {
+            container.limit_ingress(link, &ifb_name(&self.attachment), limit).await?;
+        }
+        Ok(())
+    }
+
+    /// Failures here go to standard error: the runtime needs to hear of the first one.
+    async fn undo(&self, agent: &Agent, container: &Container) {
+        if let Err(error) = agent.detach(&self.attachment).await {
+            eprintln!("cannot undo {}: {error}", self.attachment);
+        }
+        for device in [&self.attachment.ifname, &ifb_name(&self.attachment)] {
+            if let Err(error) = container.delete(device).await {
+                eprintln!("cannot delete {device} in the container: {error}");
+            }
+        }
+    }
+}

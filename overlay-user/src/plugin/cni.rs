@@ -1,0 +1,130 @@
+//! `overlay-cni`: the operations of the CNI specification 1.1.0.
+//!
+//! <https://github.com/containernetworking/cni/blob/main/SPEC.md>
+
+mod call;
+mod check;
+mod config;
+mod result;
+mod version;
+
+use std::{
+    env,
+    ffi::OsString,
+    io::{self, IsTerminal as _},
+    process::ExitCode,
+};
+
+use serde_json::{Value, json};
+
+use self::{
+    call::{Call, Environment},
+    config::Config,
+    version::Version,
+};
+use super::{
+    CNI_NAME, Code, Error, Result,
+    agent::Agent,
+    attach::{enter, ifb_name},
+    block_on, finish, read_input,
+};
+use crate::{
+    api::{client::ClientError, types::Attachment},
+    kernel::netlink::container::Container,
+    util::words::list,
+};
+
+const HELP: &str = r#"Attaches containers to a network of the overlay agent. A container runtime runs it.
+
+Example:
+  echo '{"cniVersion": "1.0.0", "name": "blue", "type": "overlay-cni"}' |
+    CNI_COMMAND=ADD CNI_CONTAINERID=c1 CNI_NETNS=/run/netns/c1 CNI_IFNAME=eth0 overlay-cni"#;
+
+pub(super) fn run(args: &[OsString]) -> ExitCode {
+    let environment =
+        Environment(&|name| env::var_os(name).map(|value| value.to_string_lossy().into_owned()));
+    let command = environment.command();
+    if env::var_os("CNI_COMMAND").is_none() && (!args.is_empty() || io::stdin().is_terminal()) {
+        let versions = list(Version::ALL.map(Version::name));
+        println!("{CNI_NAME} {}, for CNI {versions}\n{HELP}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
+    let input = read_input();
+    let asked = input.as_deref().ok().and_then(version::asked);
+    let version = asked.as_deref().unwrap_or(Version::V1_1_0.name());
+    let outcome = command.and_then(|command| {
+        let Some(command) = command else {
+            return Ok(Some(
+                json!({ "cniVersion": version, "supportedVersions": Version::ALL.map(Version::name) }),
+            ));
+        };
+        let config = Config::read(&input?)?;
+        block_on(execute(Call::read(command, &environment, &config)?, config))
+    });
+    finish(
+        outcome.map_err(
+            |error| json!({ "cniVersion": version, "code": error.code as u32, "msg": error.message }),
+        ),
+    )
+}
+
+/// Whether these variables and this input are a valid call, for the fuzz targets.
+#[cfg(feature = "decoders")]
+pub fn decodes(variable: &dyn Fn(&str) -> Option<String>, input: &[u8]) -> bool {
+    let environment = Environment(variable);
+    let (Ok(Some(command)), Ok(config)) = (environment.command(), Config::read(input)) else { return false };
+    Call::read(command, &environment, &config).is_ok()
+}
+
+async fn execute(call: Call, config: Config) -> Result<Option<Value>> {
+    let agent = Agent::at(config.run_dir.as_deref());
+    match call {
+        Call::Add(request, mut result) => {
+            let attached = request.attach(&agent, &namespace(&request.netns)?).await?;
+            result.add(&attached, &request.netns, config.version()?);
+            result.dns = config.dns.or(result.dns);
+            return Ok(Some(json!(result)));
+        }
+        Call::Del(attachment, netns) => delete(&agent, &attachment, netns.as_deref()).await?,
+        Call::Check(request, result) => {
+            check::check(&agent, &namespace(&request.netns)?, &request, &result).await?;
+        }
+        Call::Gc(valid) => collect_garbage(&agent, &config.name, &valid).await?,
+        Call::Status => status(&agent.without_waiting(), config.network()).await?,
+    }
+    Ok(None)
+}
+
+fn namespace(path: &str) -> Result<Container> {
+    enter(path).map_err(|error| error.code.error(format!("CNI_NETNS: {error}")))
+}
+
+async fn delete(agent: &Agent, attachment: &Attachment, netns: Option<&str>) -> Result<()> {
+    agent.detach(attachment).await?;
+    // A namespace that is gone has taken its devices along.
+    if let Some(Ok(container)) = netns.map(enter) {
+        container.delete(&ifb_name(attachment)).await?;
+    }
+    Ok(())
+}
+
+/// Removes the attachments of one configuration that are not valid. It goes on after an error.
+async fn collect_garbage(agent: &Agent, config: &str, valid: &[Attachment]) -> Result<()> {
+    let mut outcome = Ok(());
+    for attachment in agent.attachments().await?.into_iter().map(|info| info.attachment) {
+        if attachment.config == config && !valid.contains(&attachment) {
+            outcome = outcome.and(agent.detach(&attachment).await);
+        }
+    }
+    outcome
+}
+
+async fn status(agent: &Agent, network: &str) -> Result<()> {
+    let with = |code, error: ClientError| Error { code, ..error.into() };
+    match agent.ready().await {
+        Ok(()) => agent.network(network).await.map(drop).map_err(|error| with(Code::Unavailable, error)),
+        Err(error @ ClientError::Refused { .. }) => Err(with(Code::Degraded, error)),
+        // The kernel forwards without the agent, so running containers are not affected.
+        Err(error) => Err(with(Code::Unavailable, error)),
+    }
+}

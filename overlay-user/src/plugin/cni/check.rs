@@ -1,0 +1,85 @@
+//! CHECK: compares a container with the result of its ADD, and with what the agent knows.
+
+use super::result::Success;
+use crate::{
+    api::{
+        client::segment,
+        types::{EndpointState, LabelledEndpoint},
+    },
+    kernel::netlink::container::{Container, Interface},
+    plugin::{
+        Code, Error, Result,
+        agent::Agent,
+        attach::{Request, ifb_name},
+    },
+};
+
+pub(super) async fn check(
+    agent: &Agent,
+    container: &Container,
+    request: &Request,
+    result: &Success,
+) -> Result<()> {
+    let ifname = &request.attachment.ifname;
+    let interface =
+        container.interface(ifname).await?.ok_or_else(|| altered(&format!("{ifname} is gone")))?;
+    check_endpoint(agent, request, &interface).await?;
+    check_result(result, &interface)?;
+    for (limit, device) in [(request.egress, ifname), (request.ingress, &ifb_name(&request.attachment))] {
+        if limit.is_some() && !container.is_limited(device).await? {
+            return Err(altered(&format!("the bandwidth limit on {device} is gone")));
+        }
+    }
+    Ok(agent.ready().await?)
+}
+
+async fn check_endpoint(agent: &Agent, request: &Request, Interface { link, .. }: &Interface) -> Result<()> {
+    let found = agent.attachments().await?.into_iter().find(|info| info.attachment == request.attachment);
+    let id =
+        found.ok_or_else(|| altered(&format!("the agent does not know {}", request.attachment)))?.endpoint;
+    let LabelledEndpoint { info, ports, .. } = agent.get(&format!("/v1/endpoints/{}", segment(&id))).await?;
+    let lost = request.ports.iter().find(|asked| {
+        !ports.iter().any(|port| {
+            (&port.protocol, port.port, port.target) == (&asked.protocol, asked.port, asked.target)
+        })
+    });
+    let fault = if info.state != EndpointState::Ready || !info.local {
+        format!(
+            "endpoint {id} gets no traffic: {}",
+            info.why.as_deref().unwrap_or("another node has its address")
+        )
+    } else if !(link.up && link.operational) {
+        format!("{} is down", link.name)
+    } else if link.mac.is_none_or(|mac| mac.to_string() != info.mac) {
+        format!("{} has lost its MAC address {}, so its frames are dropped", link.name, info.mac)
+    } else if let Some(port) = lost {
+        format!("host port {}/{} does not lead to the container", port.port, port.protocol)
+    } else {
+        return Ok(());
+    };
+    Err(altered(&fault))
+}
+
+/// Checks only what is ours and still listed: later plugins may have added and removed things.
+fn check_result(result: &Success, interface: &Interface) -> Result<()> {
+    let name = &interface.link.name;
+    let index =
+        result.interfaces.iter().position(|listed| listed.name == *name && !listed.sandbox.is_empty());
+    let index = index
+        .ok_or_else(|| Code::Config.error(format!("prevResult lacks {name}; pass the result of the ADD")))?;
+    for ip in result.ips.iter().filter(|ip| ip.interface == Some(index.cast_signed())) {
+        if !interface.addresses.contains(&ip.address) {
+            return Err(altered(&format!("{name} has lost its address {}", ip.address)));
+        }
+        let ours = result.routes.iter().filter(|route| route.gw == ip.gateway);
+        let mut ours = ours.filter_map(|route| Some((route.dst, route.gw?)));
+        if let Some((destination, gateway)) = ours.find(|route| !interface.routes.contains(route)) {
+            return Err(altered(&format!("the route to {destination} via {gateway} is gone")));
+        }
+    }
+    Ok(())
+}
+
+fn altered(fault: &str) -> Error {
+    Code::Altered.error(format!("{fault}; start the container again"))
+}

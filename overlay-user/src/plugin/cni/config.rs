@@ -1,0 +1,157 @@
+//! The network configuration on standard input (specification, section 1; CONVENTIONS.md for `runtimeConfig`).
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Map, Value};
+
+use super::version::Version;
+use crate::{
+    kernel::netlink::shaping::Limit,
+    plugin::{CNI_NAME, Code, Result, decode, name::is_identifier, or_empty},
+    util::words::{list, nearest, quoted},
+};
+
+/// Kubernetes has no setting for bursts, so its runtimes pass this many bits or more. Taken at its word, the first 256 MiB
+/// would have no limit.
+const UNSET_BURST: u64 = i32::MAX as u64;
+
+/// What every operation needs. The rest is read on demand: what failed an ADD must not fail its DEL.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Config {
+    cni_version: String,
+    pub(super) name: String,
+    r#type: String,
+    network: Option<String>,
+    pub(super) run_dir: Option<PathBuf>,
+    pub(super) dns: Option<Map<String, Value>>,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+/// `runtimeConfig`: the capability arguments.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Capabilities {
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) port_mappings: Vec<PortMapping>,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) bandwidth: Bandwidth,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) ips: Vec<String>,
+    pub(super) mac: Option<String>,
+}
+
+/// containerd capitalises these keys and those of `Bandwidth`; plugins in Go ignore case.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct PortMapping {
+    #[serde(alias = "HostPort")]
+    pub(super) host_port: u16,
+    #[serde(alias = "ContainerPort")]
+    pub(super) container_port: u16,
+    #[serde(default, alias = "Protocol")]
+    pub(super) protocol: String,
+    #[serde(default, rename = "hostIP", alias = "HostIP")]
+    pub(super) host_ip: String,
+}
+
+/// Rates in bits a second, bursts in bits; 0 for none.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Bandwidth {
+    #[serde(alias = "IngressRate")]
+    ingress_rate: u64,
+    #[serde(alias = "IngressBurst")]
+    ingress_burst: u64,
+    #[serde(alias = "EgressRate")]
+    egress_rate: u64,
+    #[serde(alias = "EgressBurst")]
+    egress_burst: u64,
+}
+
+impl Bandwidth {
+    pub(super) fn ingress(&self) -> Option<Limit> {
+        limit(self.ingress_rate, self.ingress_burst)
+    }
+
+    pub(super) fn egress(&self) -> Option<Limit> {
+        limit(self.egress_rate, self.egress_burst)
+    }
+}
+
+/// Without a burst the bucket holds a tenth of a second.
+fn limit(rate: u64, burst: u64) -> Option<Limit> {
+    let burst = if (1..UNSET_BURST).contains(&burst) { burst } else { rate / 10 };
+    (rate > 0).then(|| Limit { rate: rate.div_ceil(8), burst: burst / 8 })
+}
+
+impl Config {
+    pub(super) fn read(input: &[u8]) -> Result<Self> {
+        let config: Self = decode(input)?;
+        config.version()?;
+        let fault = if config.rest.contains_key("plugins") {
+            format!(
+                "this is a whole configuration list; pass its entry of type \"{CNI_NAME}\", with name and cniVersion"
+            )
+        } else if config.r#type != CNI_NAME {
+            format!(
+                "this configuration is for plugin {}; write \"type\": \"{CNI_NAME}\"",
+                quoted(&config.r#type)
+            )
+        } else if !is_identifier(&config.name) {
+            format!(
+                "name: {} is not valid; use letters, digits, \".\", \"_\" and \"-\"",
+                quoted(&config.name)
+            )
+        } else if config.run_dir.as_ref().is_some_and(|dir| dir.is_relative()) {
+            "runDir is not an absolute path; write it like \"/run/overlay\"".to_owned()
+        } else {
+            return Ok(config);
+        };
+        Err(Code::Config.error(fault))
+    }
+
+    pub(super) fn version(&self) -> Result<Version> {
+        Version::ALL.into_iter().find(|version| version.name() == self.cni_version).ok_or_else(|| {
+            let known = list(Version::ALL.map(Version::name));
+            Code::Version.error(format!(
+                "cniVersion {} is not supported; use one of {known}",
+                quoted(&self.cni_version)
+            ))
+        })
+    }
+
+    /// The overlay network.
+    pub(super) fn network(&self) -> &str {
+        self.network.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Reads one of the other keys.
+    pub(super) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>> {
+        let read = self.rest.get(key).map(T::deserialize).transpose();
+        read.map_err(|error| Code::Decode.error(format!("{key} is malformed: {error}; correct it")))
+    }
+
+    /// Refuses keys that would silently have no effect. Runtimes add keys of their own, so others pass.
+    pub(super) fn check_supported(&self) -> Result<()> {
+        for (key, value) in &self.rest {
+            let remedy = match key.as_str() {
+                "ipam" if value["type"].as_str().is_some_and(|plugin| !plugin.is_empty()) => {
+                    "remove it: the agent allocates addresses".to_owned()
+                }
+                "ipMasq" if value == true => "remove it, and create the network with --egress".to_owned(),
+                "mtu" => "remove it, and set the MTU of the network".to_owned(),
+                other => match nearest(other, ["network", "runDir"]) {
+                    Some(meant) => format!("did you mean \"{meant}\"?"),
+                    None => continue,
+                },
+            };
+            return Err(
+                Code::UnsupportedField.error(format!("{}: {value} is not supported; {remedy}", quoted(key)))
+            );
+        }
+        Ok(())
+    }
+}

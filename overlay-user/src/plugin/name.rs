@@ -1,0 +1,46 @@
+//! An endpoint's name, from that of its container.
+
+use overlay_common::hash::fnv1a;
+
+use crate::cluster::check_name;
+
+/// What a name of 63 characters has room for beside a dash and the hash.
+const KEPT: usize = 54;
+
+/// The name itself where an endpoint may have it. Else what fits of it, and a hash of the whole.
+pub(super) fn endpoint_name(name: &str) -> String {
+    if check_name(name, true).is_ok() {
+        return name.to_owned();
+    }
+    let kept: String = name.chars().filter(|c| is_name_character(*c)).take(KEPT).collect();
+    let shortened = format!("{kept}-{:08x}", fnv1a(name.bytes()) as u32);
+    shortened.trim_start_matches(['.', '_', '-']).to_owned()
+}
+
+/// Whether a text may be a container's ID or a configuration's name (CNI specification, sections 1 and 2).
+pub(super) fn is_identifier(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_name_character)
+}
+
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn every_container_gets_a_valid_name(name in ".{0,80}|[a-z._-]{0,320}") {
+            assert_eq!(check_name(&endpoint_name(&name), true), Ok(()));
+        }
+    }
+
+    #[test]
+    fn long_names_stay_apart() {
+        let long = |end| endpoint_name(&format!("{}{end}", "a".repeat(100)));
+        assert_ne!(long(1), long(2));
+        assert_eq!(endpoint_name("default.web-0"), "default.web-0");
+    }
+}

@@ -1,0 +1,143 @@
+//! The network driver of podman 5: netavark's plugin API 1.0.0.
+//!
+//! <https://github.com/containers/netavark/blob/main/plugin-API.md>. A driver has the name of its executable, so these are
+//! subcommands of `overlay` itself.
+
+mod network;
+
+use std::{
+    ffi::OsString,
+    io::{self, IsTerminal as _},
+    process::ExitCode,
+};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::network::Network;
+use super::{
+    Code, Result,
+    attach::{Request, enter, host_port},
+    block_on, decode, finish, or_empty, read_input,
+};
+use crate::api::types::{Attachment, PortPublish};
+
+/// The most host ports of a container: they must fit one request to the agent.
+const MAX_PORTS: usize = 512;
+
+/// The input of `setup` and `teardown`.
+#[derive(Debug, Deserialize)]
+struct Exec {
+    container_id: String,
+    container_name: String,
+    #[serde(default, deserialize_with = "or_empty")]
+    port_mappings: Vec<PortMapping>,
+    network: Network,
+    network_options: InterfaceOptions,
+}
+
+#[derive(Debug, Deserialize)]
+struct PortMapping {
+    container_port: u16,
+    host_ip: String,
+    host_port: u16,
+    /// One or more, with commas between.
+    protocol: String,
+    /// How many consecutive ports are mapped.
+    range: u16,
+}
+
+#[derive(Debug, Deserialize)]
+struct InterfaceOptions {
+    interface_name: String,
+    #[serde(default, deserialize_with = "or_empty")]
+    static_ips: Vec<String>,
+    static_mac: Option<String>,
+}
+
+/// Runs a subcommand of the plugin API, if the arguments are one.
+pub(super) fn run(args: &[OsString]) -> Option<ExitCode> {
+    let args: Vec<&str> = args.iter().map(|arg| arg.to_str()).collect::<Option<_>>()?;
+    let outcome = match args[..] {
+        ["info"] => Ok(Some(json!({ "version": env!("CARGO_PKG_VERSION"), "api_version": "1.0.0" }))),
+        // A person who guesses a command gets the usual help, not a wait for input.
+        _ if io::stdin().is_terminal() => return None,
+        ["create"] => block_on(create()).map(Some),
+        ["setup", netns] => block_on(setup(netns)).map(Some),
+        ["teardown", _] => block_on(teardown()).map(|()| None),
+        _ => return None,
+    };
+    Some(finish(outcome.map_err(|error| json!({ "error": error.message }))))
+}
+
+/// Whether an input is valid for `setup`, and its network for `create`; for the fuzz targets.
+#[cfg(feature = "decoders")]
+pub fn decodes(input: &[u8]) -> bool {
+    decode::<Exec>(input).is_ok_and(|exec| exec.request("").is_ok() && exec.network.definition(&[]).is_ok())
+}
+
+async fn create() -> Result<Value> {
+    Ok(json!(decode::<Network>(&read_input()?)?.create().await?))
+}
+
+async fn setup(netns: &str) -> Result<Value> {
+    let exec: Exec = decode(&read_input()?)?;
+    let attached = exec.request(netns)?.attach(&exec.network.agent(), &enter(netns)?).await?;
+    let subnets: Vec<_> =
+        attached.addresses().map(|(ipnet, gateway)| json!({ "ipnet": ipnet, "gateway": gateway })).collect();
+    let interface = json!({ "mac_address": attached.endpoint.mac, "subnets": subnets });
+    Ok(json!({
+        "dns_search_domains": [],
+        "dns_server_ips": [],
+        "interfaces": { exec.network_options.interface_name: interface },
+    }))
+}
+
+async fn teardown() -> Result<()> {
+    let exec: Exec = decode(&read_input()?)?;
+    exec.network.agent().detach(&exec.attachment()).await
+}
+
+impl Exec {
+    fn attachment(&self) -> Attachment {
+        Attachment {
+            // No CNI configuration has a slash in its name, so no GC takes these.
+            config: format!("netavark/{}", self.network.name),
+            container: self.container_id.clone(),
+            ifname: self.network_options.interface_name.clone(),
+        }
+    }
+
+    fn request(&self, netns: &str) -> Result<Request> {
+        let ports: Vec<_> =
+            self.port_mappings.iter().flat_map(PortMapping::ports).take(MAX_PORTS + 1).collect();
+        if ports.len() > MAX_PORTS {
+            return Err(
+                Code::Config.error(format!("a container has at most {MAX_PORTS} host ports; publish fewer"))
+            );
+        }
+        Ok(Request {
+            attachment: self.attachment(),
+            network: self.network.overlay_name().to_owned(),
+            netns: netns.to_owned(),
+            name: self.container_name.clone(),
+            ips: self.network_options.static_ips.clone(),
+            mac: self.network_options.static_mac.clone(),
+            // podman passes a container's ports to each of its networks.
+            ports: if self.network.internal { Vec::new() } else { ports },
+            ingress: None,
+            egress: None,
+        })
+    }
+}
+
+impl PortMapping {
+    fn ports(&self) -> impl Iterator<Item = PortPublish> {
+        self.protocol.split(',').flat_map(move |protocol| {
+            let pairs = (self.host_port..=u16::MAX).zip(self.container_port..=u16::MAX);
+            pairs
+                .take(self.range.max(1).into())
+                .map(move |(port, target)| host_port(protocol, &self.host_ip, port, target))
+        })
+    }
+}

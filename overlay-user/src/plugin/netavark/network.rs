@@ -1,0 +1,175 @@
+//! `podman network create -d overlay NAME`: joins the cluster's network of that name, or creates it.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    path::Path,
+};
+
+use ipnet::IpNet;
+use overlay_common::{Vni, hash::fnv1a};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::{
+    api::{
+        client::ATTACH_TIMEOUT,
+        types::{NetworkCreate, NetworkInfo},
+    },
+    docker::options::Options,
+    plugin::{Code, Result, agent::Agent, or_empty},
+    util::words::{list, quoted},
+};
+
+/// The option that says where the agent's socket is. The others are those of the Docker driver.
+const RUN_DIR: &str = "run_dir";
+/// Networks without `--subnet` get one of the 512 /20 of 10.192.0.0/11.
+const POOL: Ipv4Addr = Ipv4Addr::new(10, 192, 0, 0);
+const POOL_SUBNETS: u32 = 512;
+const SUBNET_LENGTH: u8 = 20;
+
+/// A network as podman keeps it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Network {
+    pub(super) name: String,
+    #[serde(default, deserialize_with = "or_empty")]
+    subnets: Vec<Subnet>,
+    #[serde(default)]
+    ipv6_enabled: bool,
+    #[serde(default)]
+    pub(super) internal: bool,
+    #[serde(default, deserialize_with = "or_empty")]
+    options: BTreeMap<String, String>,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Subnet {
+    subnet: IpNet,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<IpAddr>,
+    #[serde(skip_serializing)]
+    lease_range: Option<Value>,
+}
+
+impl Network {
+    pub(super) fn agent(&self) -> Agent {
+        Agent::at(self.options.get(RUN_DIR).map(Path::new))
+    }
+
+    /// Its name in the cluster.
+    pub(super) fn overlay_name(&self) -> &str {
+        self.options.get("network").unwrap_or(&self.name)
+    }
+
+    /// Finds or creates the network; what podman is to keep of it.
+    pub(super) async fn create(mut self) -> Result<Self> {
+        let agent = self.agent().without_waiting();
+        let networks: Vec<NetworkInfo> = agent.get("/v1/networks").await?;
+        let network = match networks.iter().find(|network| network.name == self.overlay_name()) {
+            Some(network) => self.check_same(network).map(|()| network.clone())?,
+            None => {
+                let taken: Vec<_> = networks.iter().flat_map(subnets).map(|taken| taken.subnet).collect();
+                agent.client.post("/v1/networks", &self.definition(&taken)?, &[], ATTACH_TIMEOUT).await?
+            }
+        };
+        self.subnets = subnets(&network).collect();
+        self.ipv6_enabled = self.subnets.iter().any(|own| own.subnet.addr().is_ipv6());
+        self.internal = network.internal;
+        // podman's allocator and name server know only this host.
+        self.rest.insert("ipam_options".into(), json!({ "driver": "none" }));
+        self.rest.insert("dns_enabled".into(), false.into());
+        Ok(self)
+    }
+
+    fn read_options(&self) -> Result<Options> {
+        if self.subnets.iter().any(|subnet| subnet.lease_range.is_some()) {
+            return Err(Code::Config
+                .error("--ip-range is not supported; keep addresses free with `overlay ipam reserve`"));
+        }
+        if self.rest.get("routes").is_some_and(|routes| routes.get(0).is_some()) {
+            return Err(Code::Config.error("--route is not supported; leave it out"));
+        }
+        let given = self.options.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let all =
+            given.filter(|(key, _)| *key != RUN_DIR).chain(self.internal.then_some(("internal", "true")));
+        Options::read(all).map_err(|refusal| Code::Config.error(refusal.message))
+    }
+
+    /// The network to create. Like podman's own, it has a gateway and a way out unless it is internal.
+    pub(super) fn definition(&self, taken: &[IpNet]) -> Result<NetworkCreate> {
+        let options = self.read_options()?;
+        let mut subnets: Vec<_> = self.subnets.iter().map(|own| (own.subnet, own.gateway)).collect();
+        // From the name, so that hosts which create the network at the same moment agree.
+        let hash = fnv1a(self.overlay_name().bytes());
+        if subnets.is_empty() {
+            subnets.push((free_subnet(hash, taken)?, None));
+        }
+        if self.ipv6_enabled && !subnets.iter().any(|(subnet, _)| subnet.addr().is_ipv6()) {
+            // A unique local prefix: fd and 40 bits (RFC 4193 section 3.1).
+            let prefix = Ipv6Addr::from_bits((0xfd << 120) | (u128::from(hash >> 24) << 80));
+            subnets.push((IpNet::new_assert(prefix.into(), 64), None));
+        }
+        let first =
+            |subnet: &IpNet| subnet.hosts().find(|ip| *ip != subnet.network()).filter(|_| !options.internal);
+        let gateways = subnets.iter().filter_map(|(subnet, gateway)| gateway.or_else(|| first(subnet)));
+        Ok(NetworkCreate {
+            name: self.overlay_name().to_owned(),
+            vni: options.vni.map(Vni::get),
+            subnets: subnets.iter().map(|(subnet, _)| subnet.to_string()).collect(),
+            gateways: gateways.map(|ip| ip.to_string()).collect(),
+            mtu: options.mtu,
+            encrypted: options.encrypted,
+            internal: options.internal,
+            egress: if self.options.contains_key("egress") { options.egress } else { !options.internal },
+            no_multicast: options.no_multicast,
+            ..NetworkCreate::default()
+        })
+    }
+
+    /// Refuses settings that the cluster's network does not have.
+    fn check_same(&self, network: &NetworkInfo) -> Result<()> {
+        let options = self.read_options()?;
+        let mut gateways = self.subnets.iter().filter_map(|own| own.gateway);
+        let settings = [
+            ("--subnet", self.subnets.iter().any(|own| !network.subnets.contains(&own.subnet.to_string()))),
+            ("--gateway", gateways.any(|ip| !network.gateways.contains(&ip.to_string()))),
+            ("--ipv6", self.ipv6_enabled && subnets(network).all(|has| has.subnet.addr().is_ipv4())),
+            ("--internal", options.internal && !network.internal),
+            ("-o vni", options.vni.is_some_and(|vni| vni.get() != network.vni)),
+            ("-o mtu", options.mtu.is_some() && options.mtu != network.mtu),
+            ("-o encrypted", options.encrypted.is_some_and(|encrypted| encrypted != network.encrypted)),
+            ("-o egress", self.options.contains_key("egress") && options.egress != network.egress),
+            (
+                "-o multicast",
+                self.options.contains_key("multicast") && options.no_multicast == network.multicast,
+            ),
+        ];
+        let Some((flag, _)) = settings.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
+        Err(Code::Conflict.error(format!(
+            "the cluster has a network {} ({}) that differs in {flag}; leave {flag} out to join it, or choose another name",
+            quoted(&network.name),
+            list(&network.subnets)
+        )))
+    }
+}
+
+fn subnets(network: &NetworkInfo) -> impl Iterator<Item = Subnet> {
+    network.subnets.iter().filter_map(|text| text.parse().ok()).map(|subnet: IpNet| {
+        let mut gateways = network.gateways.iter().filter_map(|text| text.parse::<IpAddr>().ok());
+        Subnet { subnet, gateway: gateways.find(|ip| subnet.contains(ip)), lease_range: None }
+    })
+}
+
+fn free_subnet(hash: u64, taken: &[IpNet]) -> Result<IpNet> {
+    let mut candidates = (0..POOL_SUBNETS).map(|step| {
+        let offset = ((hash as u32).wrapping_add(step) % POOL_SUBNETS) << (32 - SUBNET_LENGTH);
+        IpNet::new_assert(Ipv4Addr::from_bits(POOL.to_bits() + offset).into(), SUBNET_LENGTH)
+    });
+    candidates
+        .find(|subnet| !taken.iter().any(|other| other.contains(subnet) || subnet.contains(other)))
+        .ok_or_else(|| {
+            Code::Conflict.error("the cluster's networks use all default subnets; give one with --subnet")
+        })
+}
