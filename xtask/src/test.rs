@@ -5,6 +5,7 @@ mod command;
 mod decoders;
 mod figures;
 mod output;
+mod runtimes;
 mod tier;
 mod times;
 
@@ -203,6 +204,9 @@ fn programs(tiers: &[Tier]) -> (Programs, Count) {
     }
     if tiers.contains(&Tier::Faults) {
         program("OVERLAY_BIN_NEXT", build::next());
+    }
+    if tiers.contains(&Tier::Cni) {
+        program("OVERLAY_RUNTIMES_DIR", runtimes::unpack());
     }
     if let Some(engine) = engine {
         program("OVERLAY_PLUGIN_DIR", docker::plugin(false));

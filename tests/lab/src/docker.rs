@@ -13,6 +13,7 @@ mod images;
 mod keeper;
 mod lab;
 mod left;
+mod runtime_host;
 mod swarm;
 mod wait;
 
@@ -22,5 +23,6 @@ pub use self::{
     images::{BUSYBOX, WEB},
     lab::{DockerLab, LabOptions},
     left::Left,
+    runtime_host::RuntimeHost,
     wait::{SOON, until},
 };

@@ -19,6 +19,8 @@ pub(crate) enum Group {
     Lab,
     /// Captures and frames that are not ours.
     Test,
+    /// Container runtimes, and the reference CNI plugins.
+    Cni,
     /// The fuzz targets, whose libFuzzer is C++.
     Decoders,
     /// Machines with other kernels.
@@ -46,6 +48,15 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Test, "socat", &["socat"]),
     (Group::Test, "tcpdump", &["tcpdump"]),
     (Group::Test, "tshark", &["tshark"]),
+    (Group::Cni, "busybox-static", &["busybox"]),
+    (Group::Cni, "conmon", &["conmon"]),
+    (Group::Cni, "containerd", &["ctr"]),
+    (Group::Cni, "containernetworking-plugins", &["/usr/lib/cni/portmap"]),
+    (Group::Cni, "curl", &["curl"]),
+    (Group::Cni, "iptables", &["iptables"]),
+    (Group::Cni, "nftables", &["nft"]),
+    (Group::Cni, "patchelf", &["patchelf"]),
+    (Group::Cni, "runc", &["runc"]),
     (Group::Decoders, "g++", &["c++"]),
     (Group::Vm, "bpftool", &["bpftool"]),
     (Group::Vm, "busybox-static", &["busybox"]),

@@ -31,6 +31,8 @@ pub(super) enum Tier {
     Cluster,
     /// Hosts as people have them: names and addresses that change, hosts that never return. What becomes of them?
     Hosts,
+    /// The CNI specification case by case; containerd, podman 4 and 5; metrics and probes.
+    Cni,
     /// What was written against the first release: command lines, API calls, files. Does it still work?
     Compat,
     /// Real Docker engines as a swarm: services, restarts, nodes that leave; is everything reached, nothing lost?
@@ -58,7 +60,7 @@ pub(super) struct Part {
 impl Tier {
     /// Those that run where none is named. Not `Vm`: on a busy machine emulation runs into the time-outs of tests. Not
     /// `Decoders`: all crates are built once more, for more than five minutes of a core.
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 16] = [
         // While programs are built; `Unit` last, for it asks cargo for more.
         Self::Sim,
         Self::Prog,
@@ -71,6 +73,7 @@ impl Tier {
         Self::Netns,
         Self::Docker,
         Self::Hosts,
+        Self::Cni,
         Self::Matrix,
         Self::Fuzz,
         Self::Corpus,
@@ -106,6 +109,7 @@ impl Tier {
             Self::Sim => "sim",
             Self::Cluster => "cluster",
             Self::Hosts => "hosts",
+            Self::Cni => "cni",
             Self::Compat => "compat",
             Self::Docker => "docker",
             Self::Decoders => "decoders",
@@ -119,6 +123,7 @@ impl Tier {
         match self {
             Self::Unit | Self::Sim => &[Group::Build],
             Self::Bench | Self::Encryption => &[Group::Build, Group::Lab, Group::Vm],
+            Self::Cni => &[Group::Build, Group::Lab, Group::Cni],
             Self::Prog => &[Group::Build, Group::Lab],
             Self::Netns
             | Self::Peer
@@ -189,7 +194,7 @@ impl Tier {
             // They need the CPUs, and the last of the tier faults prints the figures of all.
             Self::Peer | Self::Faults | Self::Cluster | Self::Compat => Some(1),
             // Labs of engines wait long: two at a time take two thirds of the time.
-            Self::Docker => Some(2),
+            Self::Docker | Self::Cni => Some(2),
             Self::Unit
             | Self::Prog
             | Self::Fuzz

@@ -72,7 +72,7 @@ fn web(dir: &Path) -> Result<PathBuf> {
 }
 
 /// A root directory with busybox.
-fn base(root: &Path) -> Result<()> {
+pub(super) fn base(root: &Path) -> Result<()> {
     for below in ["bin", "etc", "tmp"] {
         let below = root.join(below);
         fs::create_dir_all(&below).with_context(|| format!("cannot make {}", below.display()))?;

@@ -71,12 +71,16 @@ impl Keeper {
             let below = dir.join(below);
             fs::create_dir_all(&below).with_context(|| format!("cannot make {}", below.display()))?;
         }
-        let said = dir.join("keeper.log");
         let mut command = netns.command(if beside.is_some() { "nsenter" } else { "unshare" });
         if let Some(Self { pid, .. }) = beside {
             command.args(["--target", &pid.to_string(), "--mount", "--", "unshare"]);
         }
-        let script = if beside.is_some() { SCRIPT_BESIDE } else { SCRIPT };
+        Self::spawn(command, if beside.is_some() { SCRIPT_BESIDE } else { SCRIPT }, dir, name)
+    }
+
+    /// Runs `script` in new namespaces, by a command that ends in `unshare`.
+    pub(super) fn spawn(mut command: Command, script: &str, dir: &Path, name: &str) -> Result<Self> {
+        let said = dir.join("keeper.log");
         let mut outer = command
             .args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"])
             .args(["bash", "-c", script, "overlay-keeper"])

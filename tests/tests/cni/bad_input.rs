@@ -1,0 +1,106 @@
+//! Bad input gets its code and a sentence, and leaves nothing behind.
+
+use std::net::TcpListener;
+
+use serde_json::json;
+
+use crate::{
+    call::assert_error,
+    site::{Site, devices},
+    spec::held,
+};
+
+#[test]
+fn each_fault_is_named() {
+    let site = Site::new("cnibad", 1);
+    let (pod, call) = site.pod(0, "a");
+    let before = (site.traces(0), devices(&pod));
+    call.with("cniVersion", "9.9.9").fails("ADD", 1, "9.9.9");
+    for (command, version) in [("CHECK", "0.3.1"), ("GC", "1.0.0"), ("STATUS", "1.0.0")] {
+        call.with("cniVersion", version).fails(command, 1, command);
+    }
+    held("5 Error", "1 for an incompatible version");
+    call.with("ipMasq", true).fails("ADD", 2, r#""ipMasq": true"#);
+    call.with("netwrok", "red").fails("ADD", 2, r#"did you mean "network""#);
+    held("5 Error", "2 must name the unsupported key and its value");
+    let delegating = call.with("ipam", json!({ "type": "host-local" }));
+    delegating.fails("ADD", 2, "host-local");
+    delegating.passes("DEL");
+    held("4 Delegation", "ipam is refused, so there is no delegate to forward calls to");
+    call.env("CNI_NETNS", &format!("{}-gone", pod.path().display())).fails("ADD", 3, "is gone");
+    held("5 Error", "3 for a container that does not exist");
+
+    site.call(0).fails("ADD", 4, "CNI_CONTAINERID, CNI_NETNS, CNI_IFNAME");
+    site.call(0).fails("DEL", 4, "CNI_CONTAINERID, CNI_IFNAME");
+    call.fails("", 4, "CNI_COMMAND");
+    call.fails("add", 4, "CNI_COMMAND");
+    for (name, value) in [
+        ("CNI_CONTAINERID", "../a"),
+        ("CNI_IFNAME", "longer-than-fifteen"),
+        ("CNI_IFNAME", "a/b"),
+        ("CNI_ARGS", "IP"),
+        ("CNI_NETNS", &*site.host(0).config().to_string_lossy()),
+        ("CNI_NETNS", &*site.host(0).netns.path().to_string_lossy()),
+    ] {
+        call.env(name, value).fails("ADD", 4, name);
+    }
+    held("5 Error", "4 must name the invalid variables");
+    held("2 Parameters", "must fail if it cannot use CNI_IFNAME");
+
+    let (deep, long) = (r#"{"a":"#.repeat(10_000), " ".repeat(2 << 20));
+    for input in
+        [&b""[..], b"[]", b"{\"name\":", b"{\"\xff\":1}", b"{\"name\":1}", deep.as_bytes(), long.as_bytes()]
+    {
+        assert_error(call.raw("ADD", input), 6, "standard input");
+    }
+    call.with("prevResult", 7).fails("ADD", 6, "prevResult");
+    call.with("runtimeConfig", json!({ "bandwidth": { "egressRate": -1 } })).fails("ADD", 6, "runtimeConfig");
+    held("5 Error", "6 for input that cannot be decoded");
+    for (key, value) in [("type", "flannel"), ("name", "a b"), ("network", "bleu")] {
+        call.with(key, value).fails("ADD", 7, value);
+    }
+    call.with("plugins", json!([{ "type": "bridge" }])).fails("ADD", 7, "configuration list");
+    call.with("runDir", "run").fails("ADD", 7, "runDir");
+    call.env("CNI_ARGS", "IP=10.2.0.1").fails("ADD", 7, "10.2.0.1");
+    held("5 Error", "7 for an invalid configuration");
+
+    assert_eq!((site.traces(0), devices(&pod)), before);
+    let from_windows = format!("\u{feff}{:#}", call.config).replace('\n', "\r\n");
+    call.raw("ADD", from_windows.as_bytes()).expect("the control");
+    held("2 Errors", "must exit with 0 on success, and otherwise not");
+}
+
+#[test]
+fn a_failure_at_any_step_leaves_nothing() {
+    let site = Site::new("cniundo", 1);
+    let (pod, call) = site.pod(0, "a");
+    let ports = json!([{ "hostPort": 8080, "containerPort": 80 }]);
+    let call = call
+        .with("runtimeConfig", json!({ "portMappings": ports, "bandwidth": { "ingressRate": 1_000_000 } }));
+    let before = (site.traces(0), devices(&pod));
+    let fails = |code, words| {
+        call.fails("ADD", code, words);
+        assert_eq!((site.traces(0), devices(&pod)), before, "{words}");
+    };
+    pod.sysctl("net/ipv6/conf/default/disable_ipv6", "1").expect("set");
+    fails(100, "IPv6 is turned off");
+    pod.sysctl("net/ipv6/conf/default/disable_ipv6", "0").expect("set");
+    let server =
+        site.host(0).netns.enter(|| TcpListener::bind("0.0.0.0:8080")).expect("entered").expect("bound");
+    fails(100, "8080/tcp");
+    drop(server);
+
+    call.add();
+    let ifb = devices(&pod).into_iter().find(|name| name.starts_with("ifb")).expect("a device for the limit");
+    let (_twin, twin) = site.pod(0, "b");
+    twin.env("CNI_CONTAINERID", pod.name()).fails("ADD", 100, "attached already");
+    call.passes("DEL");
+    pod.ip(&format!("link add {ifb} type ifb")).expect("in the way");
+    fails(102, "bandwidth");
+
+    site.create("tiny --subnet 10.2.0.0/30 --gateway 10.2.0.1");
+    let tiny = twin.with("name", "tiny");
+    tiny.add();
+    tiny.of(&pod).fails("ADD", 100, "no address left");
+    assert_eq!(devices(&pod), before.1);
+}

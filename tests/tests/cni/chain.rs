@@ -1,0 +1,128 @@
+//! Beside the reference plugins: host ports and bandwidth limits with real traffic, and the time of an ADD.
+
+use std::{
+    io::{self, Read as _},
+    net::{IpAddr, TcpListener, TcpStream},
+    thread,
+    time::{Duration, Instant},
+};
+
+use overlay_lab::{Netns, figure};
+use overlay_tests::fleet::{millis, percentile};
+use serde_json::{Value, json};
+
+use crate::{
+    call::ip,
+    site::{SOON, Site, assert_reaches, devices},
+};
+
+/// What one transfer carries.
+const BYTES: u64 = 2_000_000;
+
+/// Sends to an address that leads to port 80 of `to`. Returns the client that `to` sees, and Mbit/s.
+fn transfer(from: &Netns, to: &Netns, address: (IpAddr, u16)) -> io::Result<(IpAddr, f64)> {
+    let listener = to.enter(|| TcpListener::bind("[::]:80")).expect("entered")?;
+    let mut client = from.enter(|| TcpStream::connect_timeout(&address.into(), SOON)).expect("entered")?;
+    let (mut server, peer) = listener.accept()?;
+    server.set_read_timeout(Some(SOON))?;
+    let start = Instant::now();
+    thread::spawn(move || io::copy(&mut io::repeat(7).take(BYTES), &mut client));
+    assert_eq!(io::copy(&mut server, &mut io::sink())?, BYTES);
+    Ok((peer.ip().to_canonical(), BYTES as f64 * 8e-6 / start.elapsed().as_secs_f64()))
+}
+
+#[test]
+fn host_ports_work_by_portmap_and_without_it() {
+    let site = Site::new("cniport", 2);
+    let (outside, port) = (site.host(1), (site.host(0).vtep, 8080));
+    let ports = json!({ "portMappings": [{ "hostPort": 8080, "containerPort": 80, "protocol": "tcp" }] });
+    let client_of = |pod: &Netns| {
+        transfer(&outside.netns, pod, port).map(|(client, _)| client).map_err(|error| error.kind())
+    };
+    // Twice: the port is free for the next pod at once.
+    for (pod, call) in ["a", "b"].map(|name| site.pod(0, name)) {
+        let call = call.with("runtimeConfig", ports.clone());
+        call.with("prevResult", call.add()).passes("CHECK");
+        assert_eq!(client_of(&pod), Ok(outside.vtep));
+        call.passes("DEL");
+        assert_eq!(client_of(&pod), Err(io::ErrorKind::ConnectionRefused));
+    }
+    let (pod, call) = site.pod(0, "c");
+    let call = call.with("cniVersion", "1.0.0");
+    let portmap = call.to("portmap").with("runtimeConfig", ports).with("prevResult", call.add());
+    let call = call.with("prevResult", portmap.add());
+    assert_eq!(client_of(&pod), Ok(outside.vtep));
+    call.passes("CHECK");
+    call.with("runtimeConfig", portmap.config["runtimeConfig"].clone()).fails(
+        "CHECK",
+        101,
+        "host port 8080/tcp",
+    );
+    portmap.passes("DEL");
+    assert_eq!(client_of(&pod), Err(io::ErrorKind::ConnectionRefused));
+}
+
+#[test]
+fn bandwidth_limits_hold_in_both_directions() {
+    let mut site = Site::new("cnirate", 2);
+    // The reference plugin knows no netkit.
+    let host = &mut site.fleet.lab.hosts[0];
+    host.set_node("endpoints", "veth")
+        .and_then(|()| host.stop_agent())
+        .and_then(|()| host.start_agent())
+        .expect("veth");
+    let peers = [(0, "local"), (1, "remote")].map(|(host, name)| {
+        let (netns, call) = site.pod(host, name);
+        (name, netns, ip(&call.add(), 0))
+    });
+    let limits = json!({ "bandwidth": {
+        "ingressRate": 20_000_000, "ingressBurst": 400_000, "egressRate": 10_000_000, "egressBurst": 400_000,
+    } });
+    for (by, own) in [("bandwidth alone", Value::Null), ("overlay-cni", limits.clone())] {
+        let (pod, call) = site.pod(0, "a");
+        let (empty, is_limited) = (devices(&pod), !own.is_null());
+        let call = call.with("cniVersion", "1.0.0").with("runtimeConfig", own);
+        let chained =
+            call.to("bandwidth").with("runtimeConfig", limits.clone()).with("prevResult", call.add());
+        let result = chained.add();
+        for (name, peer, address) in &peers {
+            assert_reaches(peer, ip(&result, 0));
+            let (_, received) = transfer(peer, &pod, (ip(&result, 0), 80)).expect("received");
+            let (_, sent) = transfer(&pod, peer, (*address, 80)).expect("sent");
+            let what = format!("Mbit/s from and to a {name} pod, limited to 20 and 10 by {by}");
+            figure("bandwidth", &what, format!("{received:.1}, {sent:.1}"));
+            // A busy machine only lowers the rates.
+            assert!(!is_limited || (received < 21.0 && sent < 10.5), "{received}, {sent}");
+        }
+        call.with("prevResult", result).passes("CHECK");
+        chained.passes("DEL");
+        call.passes("DEL");
+        assert_eq!(devices(&pod), empty);
+    }
+}
+
+#[test]
+fn add_is_timed_beside_the_bridge_plugin() {
+    let site = Site::new("cnitime", 1);
+    let (pod, ours) = site.pod(0, "a");
+    let ipam =
+        json!({ "type": "host-local", "subnet": "10.9.0.0/24", "dataDir": site.host(0).dir.join("ipam") });
+    let bridge =
+        ours.to("bridge").with("cniVersion", "1.0.0").with("isDefaultGateway", true).with("ipam", ipam);
+    let mut plugins = [("overlay-cni", ours, Vec::<Duration>::new()), ("bridge", bridge, Vec::new())];
+    for _ in 0..21 {
+        for (_, call, times) in &mut plugins {
+            let start = Instant::now();
+            let result = call.add();
+            times.push(start.elapsed());
+            assert_reaches(
+                &pod,
+                result["ips"][0]["gateway"].as_str().and_then(|ip| ip.parse().ok()).expect("a gateway"),
+            );
+            call.passes("DEL");
+        }
+    }
+    for (name, _, mut times) in plugins {
+        figure("ADD", &format!("{name}, median of {}", times.len()), millis(percentile(&mut times, 50)));
+    }
+}

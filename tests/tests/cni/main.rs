@@ -1,0 +1,12 @@
+//! The CNI and netavark plugins against their specifications and under real runtimes; metrics and probes.
+
+mod agent_away;
+mod bad_input;
+mod call;
+mod chain;
+mod containerd;
+mod declared;
+mod monitor;
+mod podman;
+mod site;
+mod spec;

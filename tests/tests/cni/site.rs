@@ -1,0 +1,126 @@
+//! Hosts with gossiping agents and a network for pods.
+
+use std::{
+    env,
+    io::Read as _,
+    net::{IpAddr, TcpStream},
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use overlay_lab::{Host, Netns, docker::RuntimeHost, run};
+use overlay_tests::{
+    fleet::Fleet,
+    support::{links, wait_for},
+};
+use serde_json::{Value, json};
+
+use crate::call::{Call, REFERENCE};
+
+/// How long anything may take on a busy machine.
+pub(crate) const SOON: Duration = Duration::from_secs(30);
+/// A container's command: it answers each connection to port 80 with a greeting.
+pub(crate) const GREET: [&str; 8] = ["/bin/nc", "-ll", "-p", "80", "-e", "/bin/busybox", "echo", "hello"];
+
+pub(crate) struct Site {
+    pub(crate) fleet: Fleet,
+}
+
+/// What attachments leave on a host: devices, endpoints, attachments.
+pub(crate) type Traces = (Vec<String>, Vec<String>, Value);
+
+impl Site {
+    /// Hosts that forward, without a network.
+    pub(crate) fn bare(name: &str, hosts: u8) -> Self {
+        let mut fleet = Fleet::unstarted(name, hosts);
+        for host in &fleet.lab.hosts {
+            host.netns.sysctl("net/ipv4/ip_forward", "1").expect("set");
+            host.netns.sysctl("net/ipv6/conf/all/forwarding", "1").expect("set");
+        }
+        fleet.lab.start_agents().expect("agents");
+        fleet.wait_together();
+        Self { fleet }
+    }
+
+    /// With the network blue: dual stack, with gateways and a way out.
+    pub(crate) fn new(name: &str, hosts: u8) -> Self {
+        let site = Self::bare(name, hosts);
+        site.create("blue --subnet 10.1.0.0/16 --subnet fd00:1::/64 --gateway 10.1.0.1 --gateway fd00:1::1 --egress --host");
+        for host in site.fleet.all() {
+            wait_for("STATUS passes", SOON, || site.call(host).run("STATUS").is_ok());
+        }
+        site
+    }
+
+    pub(crate) fn create(&self, network: &str) {
+        run(self.host(0).overlay().args(["network", "create"]).args(network.split(' '))).expect("a network");
+    }
+
+    pub(crate) fn host(&self, host: usize) -> &Host {
+        &self.fleet.lab.hosts[host]
+    }
+
+    pub(crate) fn call(&self, host: usize) -> Call {
+        Call::on(self.host(host))
+    }
+
+    pub(crate) fn pod(&self, host: usize, name: &str) -> (Netns, Call) {
+        pod(self.host(host), name)
+    }
+
+    pub(crate) fn traces(&self, host: usize) -> Traces {
+        let own = self.fleet.endpoints(host).into_iter().filter(|endpoint| endpoint.local);
+        let attachments = self.fleet.get(host, "/v1/attachments").expect("listed");
+        (devices(&self.host(host).netns), own.map(|endpoint| endpoint.id).collect(), attachments)
+    }
+
+    /// The IPv4 address of the endpoint of this name.
+    pub(crate) fn address(&self, host: usize, name: &str) -> IpAddr {
+        let endpoint: Value = self.fleet.get(host, &format!("/v1/endpoints/{name}")).expect("an endpoint");
+        endpoint["ips"][0].as_str().and_then(|ip| ip.parse().ok()).expect("an address")
+    }
+
+    /// A host with the plugins and a configuration list for blue at their usual paths.
+    pub(crate) fn runtime_host(&self, host: usize) -> RuntimeHost {
+        let runtime = RuntimeHost::new(self.host(host)).expect("namespaces");
+        let capabilities = json!({ "portMappings": true, "bandwidth": true, "ips": true });
+        let plugins = json!([{ "type": "overlay-cni", "capabilities": capabilities }]);
+        let list = json!({ "cniVersion": "1.0.0", "name": "blue", "plugins": plugins });
+        runtime.write("/etc/cni/net.d/10-blue.conflist", list.to_string()).expect("written");
+        run(runtime.command("cp").args(["-rs", REFERENCE, "/opt/cni/bin"])).expect("linked");
+        symlink(&self.host(host).overlay, runtime.path("/opt/cni/bin/overlay-cni")).expect("linked");
+        runtime
+    }
+}
+
+/// An empty namespace, and the call that attaches it.
+pub(crate) fn pod(host: &Host, name: &str) -> (Netns, Call) {
+    let netns = Netns::new_over(&format!("{}-{name}", host.netns.name())).expect("a namespace");
+    let call = Call::on(host).of(&netns);
+    (netns, call)
+}
+
+pub(crate) fn devices(netns: &Netns) -> Vec<String> {
+    links(netns).into_keys().collect()
+}
+
+pub(crate) fn assert_reaches(from: &Netns, to: IpAddr) {
+    wait_for(&format!("{} reaches {to}", from.name()), SOON, || from.ping(to));
+}
+
+/// Whether a container that runs `GREET` answers there.
+pub(crate) fn greets(from: &Netns, ip: IpAddr, port: u16) -> bool {
+    let ask = || {
+        let mut stream = TcpStream::connect_timeout(&(ip, port).into(), Duration::from_secs(1))?;
+        stream.set_read_timeout(Some(SOON))?;
+        let mut greeting = [0; 5];
+        stream.read_exact(&mut greeting).map(|()| greeting)
+    };
+    from.enter(ask).expect("entered").is_ok_and(|greeting| greeting == *b"hello")
+}
+
+/// A file of the Debian packages that xtask has unpacked.
+pub(crate) fn unpacked(path: &str) -> PathBuf {
+    Path::new(&env::var_os("OVERLAY_RUNTIMES_DIR").expect("run by `cargo xtask test cni`")).join(path)
+}
