@@ -7,6 +7,7 @@ mod commands;
 pub mod decoders;
 mod docker;
 mod key;
+mod man_pages;
 #[cfg(test)]
 mod manual;
 mod output;
@@ -69,6 +70,8 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         Command::Docker(Docker::Gc(args)) => asked(docker::gc(&cli.paths, args)),
         Command::Docker(Docker::Serve { socket }) => foreign((entry.docker_serve)(&cli.paths, socket)),
         Command::Docker(Docker::Plugin(set)) => foreign((entry.docker_plugin)(&cli.paths, set)),
+        Command::Kubernetes(step) => local(crate::daemonset::run(&cli.paths, step)),
+        Command::ManPages { dir } => local(man_pages::write(dir)),
         Command::Uninstall => foreign((entry.uninstall)(&cli.paths)),
         Command::NetnsHelper { path } => match netns::helper(path) {
             Ok(()) => ExitCode::SUCCESS,

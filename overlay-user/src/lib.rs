@@ -8,6 +8,7 @@ pub mod api;
 pub mod cli;
 pub mod cluster;
 pub mod config;
+mod daemonset;
 #[cfg(feature = "decoders")]
 #[doc(hidden)]
 pub mod decoders;

@@ -20,9 +20,7 @@ use crate::{
 
 /// Removes what an agent with these paths left. It goes on after a failure, and says at the end what stays.
 pub fn remove(paths: &Paths) -> anyhow::Result<()> {
-    if agent_runs(&paths.run_dir)? {
-        bail!("an agent is running in {}; stop it first", paths.run_dir.display());
-    }
+    refuse_beside_agent(paths)?;
     let mut left = Vec::new();
     let mut step = |what: String, result: Result<(), String>| {
         if let Err(error) = result {
@@ -44,6 +42,14 @@ pub fn remove(paths: &Paths) -> anyhow::Result<()> {
     }
     if !left.is_empty() {
         bail!("not removed: {}", left.join("; "));
+    }
+    Ok(())
+}
+
+/// Fails while an agent runs, which would install everything again.
+pub(crate) fn refuse_beside_agent(paths: &Paths) -> anyhow::Result<()> {
+    if agent_runs(&paths.run_dir)? {
+        bail!("an agent is running in {}; stop it first", paths.run_dir.display());
     }
     Ok(())
 }

@@ -22,6 +22,8 @@ use crate::{
 const BPFFS: i64 = 0xcafe_4a11;
 /// Where the BPF file system belongs.
 const MOUNT_POINT: &str = "/sys/fs/bpf";
+/// Where a container has the host's.
+const HOST_MOUNT_POINT: &str = "/host/sys/fs/bpf";
 /// Capabilities that are needed, and their numbers (`linux/capability.h`).
 const CAPABILITIES: [(&str, u32); 3] = [("CAP_NET_ADMIN", 12), ("CAP_PERFMON", 38), ("CAP_BPF", 39)];
 
@@ -107,6 +109,10 @@ pub(super) fn check_capabilities(status: &str) -> anyhow::Result<()> {
 fn check_bpffs(pin_dir: &Path) -> anyhow::Result<()> {
     if is_bpffs(pin_dir)? {
         return Ok(());
+    }
+    // A mount made in the container would go with it, and take the data path along.
+    if pin_dir.starts_with(HOST_MOUNT_POINT) {
+        bail!("the host has no BPF file system; mount one on the host: mount -t bpf bpf {MOUNT_POINT}");
     }
     if !pin_dir.starts_with(MOUNT_POINT) {
         bail!(

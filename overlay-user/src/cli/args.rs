@@ -88,6 +88,9 @@ pub(super) enum Command {
     /// Run Docker's network driver, and clean up after engines
     #[command(subcommand, after_help = "Example: overlay docker serve")]
     Docker(Docker),
+    /// Set up and clean a Kubernetes node; the DaemonSet runs these
+    #[command(subcommand, after_help = "Example: overlay kubernetes install-plugin")]
+    Kubernetes(crate::daemonset::Step),
     /// Remove every program, map, device and file that the agent left
     #[command(after_help = "Example: overlay uninstall --pin-dir /sys/fs/bpf/overlay")]
     Uninstall,
@@ -97,6 +100,9 @@ pub(super) enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Write a man page for each command into a directory
+    #[command(hide = true)]
+    ManPages { dir: PathBuf },
     /// Open a network namespace and send it over the Unix socket at standard input
     #[command(hide = true)]
     NetnsHelper {

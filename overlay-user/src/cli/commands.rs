@@ -108,6 +108,8 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             | Command::Docker(_)
             | Command::Uninstall
             | Command::Completion { .. }
+            | Command::Kubernetes(_)
+            | Command::ManPages { .. }
             | Command::NetnsHelper { .. } => unreachable!("dispatched before"),
         }
     })

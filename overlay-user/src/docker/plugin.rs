@@ -3,9 +3,7 @@
 //! The plugin follows the swarm: a host that joins one joins the cluster of its nodes, one that leaves it leaves that
 //! too. An engine starts its plugins before it answers itself, so that everything is looked for again and again.
 
-use std::{
-    fs, io, os::unix::fs::PermissionsExt as _, path::Path, process::ExitCode, sync::Arc, time::Duration,
-};
+use std::{io, path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use tokio::{
@@ -42,7 +40,7 @@ use crate::{
     logging,
     paths::Paths,
     uninstall,
-    util::files::absent_is_done,
+    util::files,
 };
 
 /// Where in the state directory the command is left for the host.
@@ -124,13 +122,7 @@ async fn serve(
 
 /// Leaves the command on the host: an engine gives no way into a plugin.
 fn leave_command(state_dir: &Path) -> io::Result<()> {
-    let dir = state_dir.join(COMMAND_DIR);
-    fs::create_dir_all(&dir)?;
-    let (new, path) = (dir.join("overlay.new"), dir.join("overlay"));
-    absent_is_done(fs::remove_file(&new))?;
-    fs::copy("/proc/self/exe", &new)?;
-    fs::set_permissions(&new, fs::Permissions::from_mode(0o755))?;
-    fs::rename(new, path)
+    files::install_self(&state_dir.join(COMMAND_DIR).join("overlay"))
 }
 
 /// Keeps the agent in step with the swarm.

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -21,6 +21,14 @@ pub(crate) fn absent_is_done(result: io::Result<()>) -> io::Result<()> {
 /// Replaces a file in one step; only its owner may read it.
 pub(crate) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let new = write_beside(path, "new", text)?;
+    fs::rename(&new, path)?;
+    keep_name(path)
+}
+
+/// Replaces a program with the running one in one step. Writing in place would fail while the old one runs (`ETXTBSY`).
+pub(crate) fn install_self(path: &Path) -> io::Result<()> {
+    let new = write_beside(path, "new", &fs::read("/proc/self/exe")?)?;
+    fs::set_permissions(&new, fs::Permissions::from_mode(0o755))?;
     fs::rename(&new, path)?;
     keep_name(path)
 }

@@ -1,10 +1,17 @@
 //! Per-device kernel settings (`/proc/sys/net`) of the agent's own namespace.
 
-use std::{fs, io, path::Path};
+use std::{env, fs, io, path::Path, sync::LazyLock};
+
+/// Where the settings are written. An unprivileged container has a read-only `/proc/sys`, and runtimes refuse mounts below
+/// it, so the DaemonSet mounts the host's elsewhere.
+static NET: LazyLock<String> =
+    LazyLock::new(|| env::var("OVERLAY_SYSCTL_DIR").unwrap_or_else(|_| "/proc/sys/net".to_owned()));
 
 /// A setting that could not be written.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot write {value:?} to {path}: {error}; the agent needs a writable /proc/sys")]
+#[error(
+    "cannot write {value:?} to {path}: {error}; the agent needs a writable /proc/sys, or a writable mount of /proc/sys/net named by OVERLAY_SYSCTL_DIR"
+)]
 pub struct SysctlError {
     path: String,
     value: &'static str,
@@ -28,7 +35,7 @@ const DEAF: [(&str, &str, &str); 7] = [
 /// Has the host ask for its neighbours behind a device by its address there, for whomever it sends: a network believes no
 /// other (`arp_solicit`).
 pub fn ask_by_own_address(device: &str) -> Result<(), SysctlError> {
-    let (path, value) = (format!("/proc/sys/net/ipv4/conf/{device}/arp_announce"), "2");
+    let (path, value) = (format!("{}/ipv4/conf/{device}/arp_announce", *NET), "2");
     if fs::read_to_string(&path).is_ok_and(|present| present.trim() == value) {
         return Ok(());
     }
@@ -40,7 +47,7 @@ pub fn ask_by_own_address(device: &str) -> Result<(), SysctlError> {
 pub(super) fn deafen(device: &str) -> Result<Vec<(String, String)>, SysctlError> {
     let mut altered = Vec::new();
     for (family, name, value) in DEAF {
-        let settings = format!("/proc/sys/net/{family}/conf/{device}");
+        let settings = format!("{}/{family}/conf/{device}", *NET);
         // A kernel without IPv6 has no such directory, and nothing to turn off.
         if family == "ipv6" && !Path::new(&settings).exists() {
             continue;

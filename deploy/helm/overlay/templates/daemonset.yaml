@@ -1,0 +1,105 @@
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  {{- include "overlay.metadata" . | nindent 2 }}
+  namespace: {{ .Release.Namespace }}
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: overlay
+  # No surge: a node runs one agent. The kernel forwards while the agent is replaced.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: {{ .Values.maxUnavailable }}
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: overlay
+      annotations:
+        kubectl.kubernetes.io/default-container: agent
+        checksum/config: {{ include "overlay.config" . | sha256sum }}
+    spec:
+      serviceAccountName: overlay
+      hostNetwork: true
+      enableServiceLinks: false
+      priorityClassName: system-node-critical
+      terminationGracePeriodSeconds: 10
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      nodeSelector:
+        {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations:
+        {{- toYaml .Values.tolerations | nindent 8 }}
+      securityContext:
+        seccompProfile: {type: RuntimeDefault}
+        # SELinux lets an ordinary container neither load BPF programs nor write the host's files.
+        seLinuxOptions: {type: spc_t, level: s0}
+      initContainers:
+        - name: install-plugin
+          args: [kubernetes, install-plugin, --host-root=/host]
+          {{- include "overlay.container" . | nindent 10 }}
+              # Some installers give the CNI directories to another user than root.
+              add: [DAC_OVERRIDE]
+          volumeMounts:
+            - {name: cni-bin, mountPath: /opt/cni/bin}
+            - {name: run, mountPath: /run/overlay}
+            # The kubelet's kubeconfig is below one of these. Only its server URL is used.
+            - {name: host-etc, mountPath: /host/etc, readOnly: true}
+            - {name: host-var-lib, mountPath: /host/var/lib, readOnly: true}
+        # Last, because the runtime calls the plugin as soon as this file exists.
+        - name: install-config
+          args: [kubernetes, install-config{{ if .Values.cni.allowOther }}, --allow-other{{ end }}]
+          {{- include "overlay.container" . | nindent 10 }}
+              add: [DAC_OVERRIDE]
+          volumeMounts:
+            - {name: cni-conf, mountPath: /etc/cni/net.d}
+      containers:
+        - name: agent
+          args: [agent]
+          {{- include "overlay.container" . | nindent 10 }}
+              # NET_BIND_SERVICE holds host ports below 1024. The others load programs and make devices.
+              add: [BPF, NET_ADMIN, NET_BIND_SERVICE, PERFMON]
+          env:
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: NODE_IP
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            # An unprivileged container may not write below its own /sys and /proc/sys.
+            - {name: OVERLAY_PIN_DIR, value: /host/sys/fs/bpf/overlay}
+            - {name: OVERLAY_SYSCTL_DIR, value: /host/proc/sys/net}
+          ports:
+            - {name: metrics, containerPort: {{ .Values.metrics.port }}}
+          startupProbe:
+            httpGet: {host: 127.0.0.1, port: metrics, path: /healthz}
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {host: 127.0.0.1, port: metrics, path: /healthz}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {host: 127.0.0.1, port: metrics, path: /readyz}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/overlay, readOnly: true}
+            - {name: run, mountPath: /run/overlay}
+            - {name: state, mountPath: /var/lib/overlay}
+            - {name: bpffs, mountPath: /host/sys/fs/bpf}
+            - {name: sysctl, mountPath: /host/proc/sys/net}
+      volumes:
+        - {name: config, configMap: {name: overlay}}
+        - {name: run, hostPath: {path: /run/overlay, type: DirectoryOrCreate}}
+        - {name: state, hostPath: {path: /var/lib/overlay, type: DirectoryOrCreate}}
+        - {name: bpffs, hostPath: {path: /sys/fs/bpf, type: Directory}}
+        - {name: sysctl, hostPath: {path: /proc/sys/net, type: Directory}}
+        - {name: cni-bin, hostPath: {path: {{ quote .Values.cni.binDir }}, type: DirectoryOrCreate}}
+        - {name: cni-conf, hostPath: {path: {{ quote .Values.cni.confDir }}, type: DirectoryOrCreate}}
+        - {name: host-etc, hostPath: {path: /etc, type: Directory}}
+        - {name: host-var-lib, hostPath: {path: /var/lib, type: Directory}}

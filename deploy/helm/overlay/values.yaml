@@ -1,0 +1,37 @@
+image:
+  # The name in the archive that `cargo xtask image` writes.
+  repository: localhost/overlay
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted.
+kubernetes: {}
+# More sections of overlay.toml, as text.
+extraConfig: ""
+
+cni:
+  # Where the container runtime looks for plugins and their configuration.
+  binDir: /opt/cni/bin
+  confDir: /etc/cni/net.d
+  # Install even if another configuration sorts first, as Multus's does.
+  allowOther: false
+
+# /metrics, /healthz and /readyz on each node.
+metrics:
+  # 0.0.0.0 lets Prometheus in from other hosts.
+  address: 127.0.0.1
+  port: 9641
+
+maxUnavailable: 1
+nodeSelector:
+  kubernetes.io/os: linux
+# A node is not ready before it has a network, so the agent tolerates every taint.
+tolerations:
+  - operator: Exists
+# No memory limit: the kernel charges the BPF maps to the container, and they grow with the cluster.
+resources:
+  requests:
+    cpu: 50m
+    memory: 128Mi

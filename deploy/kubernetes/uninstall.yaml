@@ -1,0 +1,37 @@
+# Replaces the agent on every node with a pod that removes all that was installed there, and is ready when that is done.
+# It is a patch, so it keeps your image and directories, from Kustomize or Helm.
+#   kubectl -n kube-system patch daemonset overlay --patch-file deploy/kubernetes/uninstall.yaml
+#   kubectl -n kube-system rollout status daemonset overlay
+#   kubectl delete -k deploy/kubernetes
+spec:
+  updateStrategy:
+    rollingUpdate:
+      maxUnavailable: 100%
+  template:
+    spec:
+      initContainers: null
+      containers:
+        - name: agent
+          args:
+            - kubernetes
+            - uninstall
+            - --wait
+            - --host-root=/host
+            - --run-dir=/host/run/overlay
+            - --state-dir=/host/var/lib/overlay
+          securityContext:
+            capabilities:
+              add: [BPF, DAC_OVERRIDE, NET_ADMIN]
+          volumeMounts:
+            # A mount point cannot be removed, so their parents are mounted instead.
+            - {mountPath: /run/overlay, $patch: delete}
+            - {mountPath: /var/lib/overlay, $patch: delete}
+            - {name: host-run, mountPath: /host/run}
+            - {name: host-var-lib, mountPath: /host/var/lib}
+            - {name: host-etc, mountPath: /host/etc, readOnly: true}
+            - {name: cni-bin, mountPath: /opt/cni/bin}
+            - {name: cni-conf, mountPath: /etc/cni/net.d}
+      volumes:
+        - {name: run, $patch: delete}
+        - {name: state, $patch: delete}
+        - {name: host-run, hostPath: {path: /run, type: Directory}}

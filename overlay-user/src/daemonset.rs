@@ -1,0 +1,80 @@
+//! `overlay kubernetes`: what the DaemonSet's containers do to a node before and after the agent runs.
+//!
+//! The image has no shell, so these steps are commands of the binary.
+
+mod api_server;
+mod conflist;
+mod remove;
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Subcommand};
+
+use crate::{paths::Paths, util::files};
+
+/// The plugin's file name, and its `type` in the configuration.
+const PLUGIN: &str = "overlay-cni";
+
+/// A step on a Kubernetes node.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Step {
+    /// Install the CNI plugin on this node, and note the kubelet's API server for the agent
+    #[command(after_help = "Example: overlay kubernetes install-plugin --bin-dir /usr/lib/cni")]
+    InstallPlugin(Node),
+    /// Install the CNI configuration on this node; refused if the runtime would use another one
+    #[command(after_help = "Example: overlay kubernetes install-config")]
+    InstallConfig {
+        #[command(flatten)]
+        conf: Conf,
+        /// Install even if another configuration sorts first, as Multus's does
+        #[arg(long)]
+        allow_other: bool,
+    },
+    /// Remove the plugin, its configuration, the Node's annotations and all that the agent left
+    #[command(after_help = "Example: overlay kubernetes uninstall")]
+    Uninstall {
+        #[command(flatten)]
+        node: Node,
+        #[command(flatten)]
+        conf: Conf,
+        /// Keep running afterwards, and answer the pod's probes at metrics.listen
+        #[arg(long)]
+        wait: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Node {
+    /// Where the container runtime looks for CNI plugins
+    #[arg(long, value_name = "DIR", default_value = "/opt/cni/bin")]
+    bin_dir: PathBuf,
+    /// Where the node's /etc and /var/lib are mounted, to find the kubelet's kubeconfig
+    #[arg(long, value_name = "DIR", default_value = "/")]
+    host_root: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Conf {
+    /// Where the container runtime looks for CNI configurations
+    #[arg(long, value_name = "DIR", default_value = "/etc/cni/net.d")]
+    conf_dir: PathBuf,
+}
+
+/// Runs a step; returns the lines to print.
+pub(crate) fn run(paths: &Paths, step: &Step) -> Result<String> {
+    match step {
+        Step::InstallPlugin(node) => {
+            let plugin = node.bin_dir.join(PLUGIN);
+            files::install_self(&plugin).with_context(|| {
+                format!("cannot write {}; give a writable directory as --bin-dir", plugin.display())
+            })?;
+            let server = api_server::note(&node.host_root, &paths.run_dir)?;
+            Ok(format!("installed {}\n{server}", plugin.display()))
+        }
+        Step::InstallConfig { conf, allow_other } => {
+            conflist::install(&conf.conf_dir, &paths.run_dir, *allow_other)
+        }
+        Step::Uninstall { node, conf, wait } => remove::run(paths, node, conf, *wait).map(|()| String::new()),
+    }
+}

@@ -1,0 +1,97 @@
+//! Finds the API server's real address. Without kube-proxy its ClusterIP works only once the agent has read the services.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use hyper::Uri;
+use kube::config::Kubeconfig;
+
+use crate::util::{files, text_file};
+
+/// The file in the run directory that the agent reads.
+pub(super) const NOTE: &str = "api-server";
+/// Where installers put the kubelet's kubeconfig.
+const KUBECONFIGS: [&str; 6] = [
+    "etc/kubernetes/kubelet.conf",
+    "etc/kubernetes/kubeconfig-kubelet",
+    "var/lib/kubelet/kubeconfig",
+    "var/lib/rancher/k3s/agent/kubelet.kubeconfig",
+    "var/lib/rancher/rke2/agent/kubelet.kubeconfig",
+    "var/lib/k0s/kubelet.conf",
+];
+/// The longest kubeconfig that is read, in bytes.
+const LONGEST: u64 = 1 << 20;
+
+/// Writes the kubelet's server URL into the run directory; returns the lines to print.
+///
+/// Finding none is no error: the agent may have the URL in its configuration, or kube-proxy may run.
+pub(super) fn note(host_root: &Path, run_dir: &Path) -> Result<String> {
+    let note = run_dir.join(NOTE);
+    let unwritable = || format!("cannot write {}; give a writable directory as --run-dir", note.display());
+    let mut lines = Vec::new();
+    for place in KUBECONFIGS.iter().filter(|place| host_root.join(place).exists()) {
+        match text_file::read(&host_root.join(place), LONGEST).and_then(|text| Ok(server(&text)?)) {
+            Ok(url) => {
+                files::replace(&note, format!("{url}\n").as_bytes()).with_context(unwritable)?;
+                return Ok(format!("{}the API server is {url}, from /{place}\n", lines.concat()));
+            }
+            Err(why) => lines.push(format!("skipped /{place}: {why}\n")),
+        }
+    }
+    files::remove(&note).with_context(unwritable)?;
+    Ok(lines.concat()
+        + "found no kubeconfig of the kubelet; without kube-proxy, set cluster.kubernetes.server in overlay.toml\n")
+}
+
+/// The server of the current context, or of the only cluster.
+fn server(text: &str) -> Result<String, &'static str> {
+    // The parser's own message may quote the file, which has the kubelet's key.
+    let config =
+        Kubeconfig::from_yaml(text.trim_start_matches('\u{feff}')).map_err(|_| "it is not a kubeconfig")?;
+    let current = config.contexts.iter().find(|named| Some(&named.name) == config.current_context.as_ref());
+    let cluster = match (current.and_then(|named| named.context.as_ref()), config.clusters.as_slice()) {
+        (Some(context), all) => all.iter().find(|named| named.name == context.cluster),
+        (None, [only]) => Some(only),
+        (None, _) => None,
+    };
+    let url = cluster.and_then(|named| named.cluster.as_ref()?.server.clone()).ok_or("it names no server")?;
+    let is_url = url.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    is_url.then_some(url).ok_or("its server is not a URL")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    const TWO: &str = "clusters:\n- {name: a, cluster: {server: 'https://a.example'}}\n\
+        - {name: b, cluster: {server: 'https://[fd00::1]:6443'}}\n\
+        contexts:\n- {name: here, context: {cluster: b, user: u}}\ncurrent-context: here\n";
+
+    #[test]
+    fn the_current_context_decides() {
+        assert_eq!(server(TWO).as_deref(), Ok("https://[fd00::1]:6443"));
+        assert_eq!(server(&format!("\u{feff}{}", TWO.replace('\n', "\r\n"))), server(TWO));
+        assert_eq!(server(&TWO.replace("context: here", "context: gone")), Err("it names no server"));
+        assert_eq!(server(&TWO.replace("https://", "")), Err("its server is not a URL"));
+    }
+
+    #[test]
+    fn a_broken_file_is_named_and_a_stale_note_goes() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        let root = dir.path();
+        files::replace(&root.join(KUBECONFIGS[0]), b"clusters: [secret")?;
+        files::replace(&root.join(KUBECONFIGS[2]), TWO.as_bytes())?;
+        let said = note(root, root)?;
+        assert!(
+            said.starts_with("skipped /etc/kubernetes/kubelet.conf") && !said.contains("secret"),
+            "{said}"
+        );
+        assert_eq!(fs::read_to_string(root.join(NOTE))?, "https://[fd00::1]:6443\n");
+        fs::remove_file(root.join(KUBECONFIGS[2]))?;
+        assert!(note(root, root)?.contains("set cluster.kubernetes.server"));
+        assert!(!root.join(NOTE).exists());
+        Ok(())
+    }
+}

@@ -1,0 +1,50 @@
+//! `overlay kubernetes uninstall`
+
+use std::net::SocketAddr;
+
+use anyhow::{Context as _, Result};
+use axum::Router;
+use tokio::{
+    net::TcpListener,
+    select,
+    signal::unix::{SignalKind, signal},
+};
+
+use super::{Conf, Node, PLUGIN, api_server, conflist};
+use crate::{config::Config, kubernetes, paths::Paths, uninstall, util::files};
+
+/// Cleans the node. It can run again after a failure at any step.
+pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result<()> {
+    let config = Config::load(&paths.config)?;
+    let listen =
+        || config.metrics.listen.context("--wait has no address; set metrics.listen in overlay.toml");
+    let probes = wait.then(listen).transpose()?;
+    uninstall::refuse_beside_agent(paths)?;
+    // An earlier attempt may have removed the note.
+    api_server::note(&node.host_root, &paths.run_dir)?;
+    let left = kubernetes::leave(paths, &config);
+    // The configuration goes before the plugin that it names. Its directory stays: containerd stops watching one that
+    // was deleted (projectcalico/calico#8694).
+    for path in
+        [conf.conf_dir.join(conflist::NAME), node.bin_dir.join(PLUGIN), paths.run_dir.join(api_server::NOTE)]
+    {
+        files::remove(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    }
+    uninstall::remove(paths)?;
+    left.context("the host is clean, but its Node object is not; run this again")?;
+    println!("removed the plugin, its configuration, annotations, links, pins, devices and files");
+    probes.map_or(Ok(()), answer_probes)
+}
+
+/// Answers every request until SIGTERM. A DaemonSet restarts a pod that exits, and its rollout ends when all are ready.
+fn answer_probes(address: SocketAddr) -> Result<()> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let mut stop = signal(SignalKind::terminate())?;
+        let listener =
+            TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))?;
+        select! {
+            served = axum::serve(listener, Router::new().fallback(async || "uninstalled\n")) => Ok(served?),
+            _ = stop.recv() => Ok(()),
+        }
+    })
+}
