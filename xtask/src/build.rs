@@ -18,9 +18,9 @@ use crate::{
 /// What to build.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// With optimisations, into target/release.
+    /// With optimisations.
     #[arg(long)]
-    release: bool,
+    pub(crate) release: bool,
 }
 
 /// Installs what is missing and builds the binary.
@@ -46,6 +46,28 @@ pub(crate) fn overlay(release: bool) -> Result<()> {
     let status = project::cargo(arguments).status().context("cannot start cargo")?;
     if !status.success() {
         bail!("overlay does not build: see above");
+    }
+    Ok(())
+}
+
+/// Builds a binary that needs no shared library, for images and packages; returns its path.
+pub(crate) fn static_binary(release: bool) -> Result<PathBuf> {
+    let binary = project::target_dir().join("static/overlay");
+    if release {
+        overlay(true)?;
+        copy(&project::overlay(true), &binary)?;
+    } else {
+        linked(&[STATIC, "-Cstrip=symbols"], &binary)?;
+    }
+    check_static(&binary)?;
+    Ok(binary)
+}
+
+/// Refuses a binary that asks for a loader (ELF program header `PT_INTERP`).
+fn check_static(binary: &Path) -> Result<()> {
+    let bytes = fs::read(binary).with_context(|| format!("cannot read {}", binary.display()))?;
+    if bytes.windows(15).any(|window| window == b"/ld-linux-x86-6") {
+        bail!("{} is not static", binary.display());
     }
     Ok(())
 }

@@ -3,12 +3,9 @@
 mod config;
 mod engine;
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
 pub(crate) use self::engine::engine;
 use crate::{
@@ -41,14 +38,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// Makes the directory of the plugin; its path.
 pub(crate) fn plugin(release: bool) -> Result<PathBuf> {
     // In a plugin there are no shared libraries. Where that does not build, the plugin that was made before stays.
-    let binary = project::target_dir().join("docker/overlay");
-    if release {
-        build::overlay(true)?;
-        build::copy(&project::overlay(true), &binary)?;
-    } else {
-        build::linked(&[build::STATIC, "-Cstrip=symbols"], &binary)?;
-    }
-    check_static(&binary)?;
+    let binary = build::static_binary(release)?;
     let dir = project::target_dir().join("docker/plugin");
     let rootfs = dir.join("rootfs");
     match fs::remove_dir_all(&dir) {
@@ -57,18 +47,8 @@ pub(crate) fn plugin(release: bool) -> Result<PathBuf> {
         }
         _ => fs::create_dir_all(&rootfs).with_context(|| format!("cannot make {}", rootfs.display()))?,
     }
-    fs::rename(&binary, rootfs.join("overlay"))
-        .with_context(|| format!("cannot move {} to {}", binary.display(), rootfs.display()))?;
+    build::copy(&binary, &rootfs.join("overlay"))?;
     let config = serde_json::to_string_pretty(&config::json())?;
     fs::write(dir.join("config.json"), config + "\n").context("cannot write config.json")?;
     Ok(dir)
-}
-
-/// Refuses a binary that asks for a loader (ELF program header `PT_INTERP`).
-fn check_static(binary: &Path) -> Result<()> {
-    let bytes = fs::read(binary).with_context(|| format!("cannot read {}", binary.display()))?;
-    if bytes.windows(15).any(|window| window == b"/ld-linux-x86-6") {
-        bail!("{} is not static", binary.display());
-    }
-    Ok(())
 }

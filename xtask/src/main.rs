@@ -3,8 +3,10 @@
 mod bench;
 mod build;
 mod check;
+mod deb;
 mod debian;
 mod docker;
+mod image;
 mod project;
 mod run;
 mod setup;
@@ -36,6 +38,10 @@ enum Command {
     /// Make what Docker takes: the managed plugin.
     #[command(subcommand)]
     Docker(docker::Options),
+    /// Make the image for Kubernetes: an OCI archive in target/image.
+    Image(build::Options),
+    /// Make the Debian package, in target/deb.
+    Deb(build::Options),
     /// Check format, lints, docs, dependencies and house rules.
     Check(check::Options),
     /// Load between namespaces, for `run`.
@@ -51,6 +57,8 @@ fn main() -> ExitCode {
         Command::Test(options) => test::run(&options),
         Command::Bench(options) => bench::run(&options),
         Command::Docker(options) => docker::run(&options),
+        Command::Image(options) => image::run(&options),
+        Command::Deb(options) => deb::run(&options),
         Command::Check(options) => check::run(&options),
         Command::Traffic(options) => traffic::run(&options),
     };

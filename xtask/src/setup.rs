@@ -131,7 +131,7 @@ fn logs() -> PathBuf {
 }
 
 /// Runs a command with its output in a log of this name; the log's end is in the error.
-fn logged(command: &mut Command, log: &str) -> Result<()> {
+pub(crate) fn logged(command: &mut Command, log: &str) -> Result<()> {
     let path = logs().join(log).with_extension("log");
     fs::create_dir_all(logs())?;
     let mut log = File::options().create(true).append(true).read(true).open(&path)?;

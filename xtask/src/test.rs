@@ -4,6 +4,7 @@ mod attacks;
 mod command;
 mod decoders;
 mod figures;
+mod kubernetes;
 mod output;
 mod tier;
 mod times;
@@ -68,6 +69,9 @@ pub(crate) struct Options {
     /// Tier vm: only our services beside Docker's own.
     #[arg(long, conflicts_with_all = ["full", "accept"])]
     services: bool,
+    /// Tier kubernetes: only these steps, as in `--steps cluster_ip,node_port`.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    steps: Vec<String>,
 }
 
 impl Options {
@@ -80,7 +84,7 @@ impl Options {
         } else if matches!(tier, Tier::Fuzz | Tier::Sim) {
             given.into_iter().flatten().flatten().collect()
         } else {
-            Vec::new()
+            self.steps.clone()
         }
     }
 
@@ -107,6 +111,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if options.kernel.is_some() && !matches!(options.tier, Some(Tier::Vm | Tier::Encryption)) {
         bail!("--kernel is of two tiers: cargo xtask test vm --kernel SERIES, or encryption --kernel SERIES");
     }
+    if !options.steps.is_empty() && options.tier != Some(Tier::Kubernetes) {
+        bail!("--steps is of one tier: cargo xtask test kubernetes --steps NAMES");
+    }
     let tiers = options.tier.map_or_else(|| Tier::ALL.to_vec(), |tier| vec![tier]);
     let mut groups: Vec<Group> = tiers.iter().flat_map(|tier| tier.needs()).copied().collect();
     groups.dedup();
@@ -129,7 +136,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let watch = Watch::start();
     // A compiler often keeps one CPU busy.
     let (programs, ended) = thread::scope(|scope| {
-        let programs = scope.spawn(|| programs(&tiers));
+        let programs = scope.spawn(|| programs(&tiers, options.full));
         let ended = in_turn(&first, &built);
         (programs.join(), ended)
     });
@@ -191,8 +198,11 @@ impl Built {
 }
 
 /// Builds what the tests of tiers run.
-fn programs(tiers: &[Tier]) -> (Programs, Count) {
+fn programs(tiers: &[Tier], full: bool) -> (Programs, Count) {
     let (mut programs, mut count) = (Programs::new(), Count::default());
+    if tiers == [Tier::Kubernetes] {
+        return (built(kubernetes::programs(full), &mut count).unwrap_or_default(), count);
+    }
     // Downloads wait; compilers do not.
     let engine = tiers.contains(&Tier::Docker).then(|| thread::spawn(docker::engine));
     let mut program = |variable, path: Result<PathBuf>| {

@@ -19,8 +19,9 @@ mod wait;
 pub use self::{
     container::{Container, reach, resolve},
     engine::{End, Engine},
-    images::{BUSYBOX, WEB},
-    lab::{DockerLab, LabOptions},
+    images::{BUSYBOX, WEB, image_root},
+    keeper::Keeper,
+    lab::{DockerLab, LabFiles, LabOptions},
     left::Left,
     wait::{SOON, until},
 };

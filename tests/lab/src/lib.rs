@@ -22,6 +22,7 @@ mod leftovers;
 mod load;
 mod machine;
 mod netns;
+pub mod oci;
 mod parallel;
 mod patience;
 mod random;

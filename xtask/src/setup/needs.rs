@@ -21,6 +21,10 @@ pub(crate) enum Group {
     Test,
     /// The fuzz targets, whose libFuzzer is C++.
     Decoders,
+    /// The Debian package.
+    Deb,
+    /// Kubernetes nodes, and what runs in their pods.
+    Kubernetes,
     /// Machines with other kernels.
     Vm,
     /// Other loads in those machines, and a look at where their instructions go.
@@ -47,6 +51,15 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Test, "tcpdump", &["tcpdump"]),
     (Group::Test, "tshark", &["tshark"]),
     (Group::Decoders, "g++", &["c++"]),
+    (Group::Deb, "dpkg", &["dpkg-deb"]),
+    (Group::Kubernetes, "busybox-static", &["busybox"]),
+    (Group::Kubernetes, "containerd", &["containerd", "ctr"]),
+    (Group::Kubernetes, "containernetworking-plugins", &["/usr/lib/cni/bridge"]),
+    (Group::Kubernetes, "dnsmasq-base", &["dnsmasq"]),
+    (Group::Kubernetes, "iptables", &["iptables"]),
+    (Group::Kubernetes, "nftables", &["nft"]),
+    (Group::Kubernetes, "runc", &["runc"]),
+    (Group::Kubernetes, "systemd", &["systemd-analyze"]),
     (Group::Vm, "bpftool", &["bpftool"]),
     (Group::Vm, "busybox-static", &["busybox"]),
     (Group::Vm, "iptables", &["iptables-restore"]),

@@ -37,6 +37,8 @@ pub(super) enum Tier {
     Docker,
     /// Whatever user space decodes of others, under libFuzzer: no panic, no hang, no growth.
     Decoders,
+    /// A real Kubernetes cluster with the DaemonSet: pods, services, updates, uninstall; and 5000 nodes without kubelets.
+    Kubernetes,
     /// Encrypted networks, on a kernel of Debian's that has WireGuard: is anything of them read on the underlay?
     Encryption,
     /// The kernel programs and a few labs on Debian's kernels, 6.1 and 6.12, and our services beside Docker's own.
@@ -109,6 +111,7 @@ impl Tier {
             Self::Compat => "compat",
             Self::Docker => "docker",
             Self::Decoders => "decoders",
+            Self::Kubernetes => "kubernetes",
             Self::Encryption => "encryption",
             Self::Vm => "vm",
             Self::Bench => "bench",
@@ -131,6 +134,7 @@ impl Tier {
             | Self::Cluster => &[Group::Build, Group::Lab, Group::Test],
             Self::Docker => &[Group::Build, Group::Lab, Group::Test, Group::Docker],
             Self::Decoders => &[Group::Build, Group::Decoders],
+            Self::Kubernetes => &[Group::Build, Group::Lab, Group::Deb, Group::Kubernetes],
             Self::Vm => &[Group::Build, Group::Lab, Group::Vm, Group::Docker],
         }
     }
@@ -198,6 +202,7 @@ impl Tier {
             | Self::Sim
             | Self::Bench
             | Self::Decoders
+            | Self::Kubernetes
             | Self::Encryption
             | Self::Vm => None,
         }

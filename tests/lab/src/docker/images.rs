@@ -49,6 +49,15 @@ pub(super) fn program(dir: &Path, program: &Path, engines: &[Engine], name: &str
     engines.iter().try_for_each(|engine| engine.import(&archive, name, Some("CMD [\"/bin/program\"]")))
 }
 
+/// Makes the root directory of an image with busybox and these programs of the machine in `/bin`.
+pub fn image_root(root: &Path, programs: &[&Path]) -> Result<()> {
+    base(root)?;
+    programs.iter().try_for_each(|program| {
+        libraries(root, &program.to_string_lossy())?;
+        copy(program, &root.join("bin").join(program.file_name().context("a program has a name")?))
+    })
+}
+
 fn busybox(dir: &Path) -> Result<PathBuf> {
     let root = dir.join("busybox");
     base(&root)?;

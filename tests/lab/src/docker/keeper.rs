@@ -56,7 +56,7 @@ read -r _ || true
 
 /// A running host; dropped, all that runs on it ends.
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub struct Keeper {
     /// `unshare`, which waits for the first process.
     outer: Child,
     /// The first process, as the machine counts them.
@@ -66,7 +66,7 @@ pub(super) struct Keeper {
 impl Keeper {
     /// Makes the namespaces of a host `name`, whose files that last are below `dir`; or are those of the host that it is
     /// `beside`.
-    pub(super) fn start(netns: &Netns, dir: &Path, name: &str, beside: Option<&Self>) -> Result<Self> {
+    pub fn start(netns: &Netns, dir: &Path, name: &str, beside: Option<&Self>) -> Result<Self> {
         for below in ["lib/docker", "lib/overlay"] {
             let below = dir.join(below);
             fs::create_dir_all(&below).with_context(|| format!("cannot make {}", below.display()))?;
@@ -104,7 +104,7 @@ impl Keeper {
     }
 
     /// A command that will run `program` on the host.
-    pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command
             .args(["--target", &self.pid.to_string(), "--mount", "--uts", "--net", "--pid", "--"])
@@ -113,7 +113,7 @@ impl Keeper {
     }
 
     /// A path as the host has it, for others.
-    pub(super) fn path(&self, path: &Path) -> PathBuf {
+    pub fn path(&self, path: &Path) -> PathBuf {
         // /var/run, which leads to /run, would lead there from the caller's root.
         let path = match path.strip_prefix("/var/run") {
             Ok(below) => Path::new("/run").join(below),

@@ -54,36 +54,43 @@ pub struct DockerLab {
     pub driver: String,
     // In this order: files and cgroups go after the engines.
     _names: Option<Nameless>,
-    files: Files,
-    /// Held while the lab is up, so that a second lab of the name does not take it for a crashed one.
-    _lock: File,
+    files: LabFiles,
 }
 
 /// Files and cgroups of the engines, removed when it is dropped.
 #[derive(Debug)]
-struct Files {
+pub struct LabFiles {
     name: String,
+    /// Held while the lab is up, so that a second lab of the name does not take it for a crashed one.
+    _lock: File,
+}
+
+impl LabFiles {
+    /// Takes the name for a lab, clears what a crashed one left, and makes its directory.
+    pub fn claim(name: &str) -> Result<Self> {
+        let lock = lock(name, Duration::ZERO)?;
+        clear(name).with_context(|| format!("cannot clear what an earlier lab {name} left"))?;
+        let dir = leftovers::lab_dir(name);
+        fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        Ok(Self { name: name.to_owned(), _lock: lock })
+    }
+
+    /// The lab's directory.
+    pub fn dir(&self) -> PathBuf {
+        leftovers::lab_dir(&self.name)
+    }
 }
 
 impl DockerLab {
     /// Makes the hosts, starts their engines and gives them the images; then the swarm, where one is asked for.
     pub fn up(options: &LabOptions) -> Result<Self> {
         let name = &options.name;
-        let lock = lock(name, Duration::ZERO)?;
-        clear(name).with_context(|| format!("cannot clear what an earlier lab {name} left"))?;
-        let dir = leftovers::lab_dir(name);
-        fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        let files = Files { name: name.clone() };
+        let files = LabFiles::claim(name)?;
+        let dir = files.dir();
         let underlay = Underlay::new(&format!("{name}-ul"), MTU, options.cable)?;
         let names = if options.cable { None } else { Some(refuse_all_beyond(&underlay)?) };
-        let mut lab = Self {
-            engines: Vec::new(),
-            underlay,
-            driver: options.driver.clone(),
-            _names: names,
-            files,
-            _lock: lock,
-        };
+        let mut lab =
+            Self { engines: Vec::new(), underlay, driver: options.driver.clone(), _names: names, files };
         for number in 1..=options.hosts {
             lab.add_host(options, number)?;
         }
@@ -170,7 +177,7 @@ fn clear(name: &str) -> Result<()> {
     leftovers::clear(name)
 }
 
-impl Drop for Files {
+impl Drop for LabFiles {
     fn drop(&mut self) {
         let dir = leftovers::lab_dir(&self.name);
         for result in [cgroups::clear(&self.name), cgroups::clear_plugins(&dir), leftovers::remove_dir(&dir)]

@@ -1,0 +1,119 @@
+//! Clients of the server `answer`, in any network namespace.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, Read as _, Write as _},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket},
+    path::PathBuf,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use overlay_lab::{
+    docker::{SOON, until},
+    inside,
+};
+
+use crate::lab::Node;
+
+/// How long an answer may take.
+const LIMIT: Duration = Duration::from_secs(3);
+/// How long a client waits for an answer that must not come.
+const SILENCE: Duration = Duration::from_millis(500);
+/// So many flows miss one of two backends once in 2^31 runs.
+const FLOWS: usize = 32;
+
+/// A pod or a host, as a client or a server.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) name: String,
+    /// IPv4, then IPv6.
+    pub(crate) ips: [IpAddr; 2],
+    pub(crate) netns: PathBuf,
+}
+
+impl From<&Node> for Peer {
+    fn from(node: &Node) -> Self {
+        Self { name: node.name.clone(), ips: node.ips, netns: node.netns.path() }
+    }
+}
+
+impl Peer {
+    /// Both addresses with a port.
+    pub(crate) fn at(&self, port: u16) -> [SocketAddr; 2] {
+        self.ips.map(|ip| (ip, port).into())
+    }
+
+    /// Asks by a new connection; returns the server's name and the client address that it saw.
+    pub(crate) fn tcp(&self, to: SocketAddr) -> Result<(String, IpAddr)> {
+        let body = inside(&self.netns, || http(to, "GET /", "", LIMIT))?;
+        let body = body.with_context(|| format!("TCP from {} to {to}", self.name))?;
+        let (server, client) = body.trim().split_once(' ').context("an unknown answer")?;
+        Ok((server.to_owned(), client.parse()?))
+    }
+
+    /// Asks from a new UDP port; returns the server's name. Only an answer from `to` counts.
+    pub(crate) fn udp(&self, to: SocketAddr, limit: Duration) -> Result<String> {
+        let ask = || -> io::Result<String> {
+            let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
+            socket.connect(to)?;
+            socket.set_read_timeout(Some(limit))?;
+            socket.send(b"who")?;
+            let mut name = [0; 256];
+            let length = socket.recv(&mut name)?;
+            Ok(String::from_utf8_lossy(&name[..length]).into_owned())
+        };
+        inside(&self.netns, ask)?.with_context(|| format!("UDP from {} to {to}", self.name))
+    }
+
+    /// The servers that answer many connections. Every connection must be answered.
+    pub(crate) fn servers(&self, to: SocketAddr) -> Result<BTreeSet<String>> {
+        (0..FLOWS).map(|_| Ok(self.tcp(to)?.0)).collect()
+    }
+
+    /// Waits until exactly these servers answer, by TCP and by UDP.
+    pub(crate) fn reaches(&self, to: SocketAddr, servers: &[Self]) -> Result<()> {
+        let wanted: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect();
+        until(&format!("{} reaches {wanted:?} at {to}", self.name), SOON, || {
+            let tcp = self.servers(to)?;
+            let udp: BTreeSet<String> = (0..FLOWS).map(|_| self.udp(to, LIMIT)).collect::<Result<_>>()?;
+            ensure!(tcp == wanted && udp == wanted, "{tcp:?} answer by TCP, {udp:?} by UDP");
+            Ok(())
+        })
+    }
+
+    /// Checks that the servers at `to` see this client with the address of `source`.
+    pub(crate) fn is_seen_as(&self, to: SocketAddr, source: &Self) -> Result<()> {
+        for _ in 0..FLOWS {
+            let (server, seen) = self.tcp(to)?;
+            ensure!(source.ips.contains(&seen), "{server} at {to} sees {} as {seen}", self.name);
+        }
+        Ok(())
+    }
+
+    /// Waits until connections fail; returns how the last one did.
+    pub(crate) fn misses(&self, to: SocketAddr) -> Result<io::ErrorKind> {
+        until(&format!("{} does not reach {to}", self.name), SOON, || {
+            match inside(&self.netns, || TcpStream::connect_timeout(&to, SILENCE))? {
+                Ok(_) => bail!("it connects"),
+                Err(error) => Ok(error.kind()),
+            }
+        })
+    }
+}
+
+/// One HTTP/1.0 request, whose answer is never chunked; returns the body of a success.
+pub(crate) fn http(to: SocketAddr, line: &str, body: &str, limit: Duration) -> Result<String> {
+    let mut stream = TcpStream::connect_timeout(&to, limit)?;
+    stream.set_read_timeout(Some(limit))?;
+    let kind = if line.starts_with("PATCH") { "merge-patch+json" } else { "json" };
+    let head =
+        format!("Connection: close\r\nContent-Type: application/{kind}\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{line} HTTP/1.0\r\nHost: localhost\r\n{head}\r\n\r\n{body}").as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("the answer is not HTTP")?;
+    let status = head.split(' ').nth(1).unwrap_or_default();
+    ensure!(status.starts_with('2'), "{line}: {status} {body}");
+    Ok(body.to_owned())
+}

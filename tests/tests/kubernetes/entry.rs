@@ -1,0 +1,120 @@
+//! Ways into the cluster from outside, and all ways beside kube-proxy.
+
+use std::net::SocketAddr;
+
+use anyhow::Result;
+use overlay_lab::docker::until;
+use serde_json::json;
+
+use crate::{
+    ask::Peer,
+    cluster::Cluster,
+    lab::{KUBECONFIG, SLOW},
+    objects::{PORT, pod, ports},
+};
+
+/// A port at every address of every node.
+fn everywhere(cluster: &Cluster<'_>, port: u16) -> Vec<SocketAddr> {
+    cluster.hosts.iter().flat_map(|host| host.at(port)).collect()
+}
+
+/// The outside reaches exactly these servers, and they see its address.
+fn enters(cluster: &Cluster<'_>, to: SocketAddr, servers: &[Peer]) -> Result<()> {
+    cluster.outside.reaches(to, servers)?;
+    cluster.outside.is_seen_as(to, &cluster.outside)
+}
+
+/// The outside, pods and hosts all reach the servers at each address.
+fn open(cluster: &Cluster<'_>, addresses: &[SocketAddr], servers: &[Peer]) -> Result<()> {
+    addresses.iter().try_for_each(|to| enters(cluster, *to, servers))?;
+    addresses.iter().try_for_each(|to| cluster.insiders().try_for_each(|client| client.reaches(*to, servers)))
+}
+
+fn closed(cluster: &Cluster<'_>, addresses: &[SocketAddr]) -> Result<()> {
+    addresses.iter().try_for_each(|to| cluster.outside.misses(*to).map(drop))
+}
+
+pub(crate) fn node_port(cluster: &Cluster<'_>) -> Result<()> {
+    cluster.lab.service("open", json!({ "type": "NodePort", "ports": ports(Some(30080)) }))?;
+    open(cluster, &everywhere(cluster, 30080), &cluster.web)?;
+    cluster.lab.delete("services/open")?;
+    closed(cluster, &everywhere(cluster, 30080))
+}
+
+pub(crate) fn external_local(cluster: &Cluster<'_>) -> Result<()> {
+    let spec = json!({ "type": "NodePort", "externalTrafficPolicy": "Local", "ports": ports(Some(30081)) });
+    // The policy does not concern the ClusterIP.
+    for to in cluster.lab.service("local", spec)? {
+        cluster.clients[0].reaches(to, &cluster.web)?;
+    }
+    for (host, local) in cluster.hosts.iter().zip(cluster.web.chunks(1)) {
+        host.at(30081).into_iter().try_for_each(|to| enters(cluster, to, local))?;
+    }
+    let second = cluster.hosts[1].at(30081);
+    cluster.lab.change("local", json!({ "selector": { "first": "yes" } }))?;
+    closed(cluster, &second)?;
+    cluster.lab.change("local", json!({ "externalTrafficPolicy": "Cluster" }))?;
+    second.into_iter().try_for_each(|to| enters(cluster, to, &cluster.web[..1]))
+}
+
+/// Addresses that the outside routes to a node, and a node's own.
+pub(crate) fn external_ips(cluster: &Cluster<'_>) -> Result<()> {
+    let mut addresses = Vec::new();
+    for (ip, node) in ["192.0.2.7", "2001:db8::7"].into_iter().zip(cluster.hosts[1].ips) {
+        cluster.lab.outside.netns.ip(&format!("route add {ip} via {node}"))?;
+        addresses.push(SocketAddr::new(ip.parse()?, PORT));
+    }
+    addresses.extend(cluster.hosts[1].at(PORT));
+    let ips: Vec<_> = addresses.iter().map(SocketAddr::ip).collect();
+    cluster.lab.service("external", json!({ "externalIPs": ips }))?;
+    let kubelet =
+        format!("kubectl exec {} -- ping -c 1 {}", cluster.clients[1].name, cluster.hosts[1].ips[0]);
+    // The node's other ports must stay its own.
+    let served = open(cluster, &addresses, &cluster.web).and_then(|()| cluster.lab.sh(&kubelet));
+    cluster.lab.delete("services/external")?;
+    served?;
+    closed(cluster, &addresses)
+}
+
+pub(crate) fn host_port(cluster: &Cluster<'_>) -> Result<()> {
+    let lab = cluster.lab;
+    let ports =
+        ["TCP", "UDP"].map(|protocol| json!({ "containerPort": 80, "hostPort": 88, "protocol": protocol }));
+    lab.create("pods", &pod("mapped", &lab.nodes[1], json!({ "command": ["answer"], "ports": ports })))?;
+    open(cluster, &cluster.hosts[1].at(88), &lab.ready("mapped", 1)?)?;
+    closed(cluster, &cluster.hosts[0].at(88))?;
+    lab.remove("mapped")?;
+    closed(cluster, &cluster.hosts[1].at(88))
+}
+
+pub(crate) fn kube_proxy(cluster: &Cluster<'_>) -> Result<()> {
+    let addresses =
+        cluster.lab.service("both", json!({ "type": "NodePort", "ports": ports(Some(30082)) }))?;
+    // These flags keep it from changing settings of the machine, and of the node that `uninstall` compares.
+    let flags = "--conntrack-max-per-core=0 --oom-score-adj=0 --iptables-localhost-nodeports=false";
+    for (mode, rules) in [("iptables", "ip6tables-save"), ("nftables", "nft list table ip6 kube-proxy")] {
+        let flags = format!(
+            "{flags} --kubeconfig={KUBECONFIG} --cluster-cidr=10.244.0.0/16,fd44::/56 --proxy-mode={mode}"
+        );
+        cluster.lab.nodes.iter().try_for_each(|node| node.start("kube-proxy", &flags))?;
+        let check = || {
+            for node in &cluster.lab.nodes {
+                until("kube-proxy has written its rules", SLOW, || {
+                    node.sh(&format!("{rules} | grep default/both"))
+                })?;
+            }
+            for &to in &addresses {
+                cluster.insiders().try_for_each(|client| client.reaches(to, &cluster.web))?;
+            }
+            open(cluster, &everywhere(cluster, 30082), &cluster.web)
+        };
+        let checked = check();
+        for node in &cluster.lab.nodes {
+            node.stop("kube-proxy")?;
+            // It also fails for modes that the machine lacks.
+            node.sh(&format!("kube-proxy --cleanup; ! {rules} | grep default/both"))?;
+        }
+        checked.map_err(|error| error.context(format!("in mode {mode}")))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! Installing and uninstalling, also on nodes that are not fit.
+
+use anyhow::{Result, ensure};
+use overlay_lab::docker::{SOON, until};
+use serde_json::json;
+
+use crate::{
+    cluster::{APPLY, Cluster, ensure_same, snapshot},
+    lab::{Lab, SLOW, text},
+    objects::{AGENTS, condition, is_ready, pod},
+};
+
+/// One node has no BPF file system, the other has another provider. Each pod's status says so.
+pub(crate) fn unfit_nodes(lab: &Lab) -> Result<()> {
+    let nodes = lab.items("/api/v1/nodes")?;
+    ensure!(!nodes.iter().any(is_ready), "a node is ready without a network");
+    lab.nodes[0].sh("umount /sys/fs/bpf")?;
+    lab.nodes[1].write("/etc/cni/net.d/10-flannel.conflist", "{}")?;
+    lab.sh(APPLY)?;
+    let named = until("the pods name the causes", SLOW, || {
+        for (node, cause) in
+            lab.nodes.iter().zip(["the host has no BPF file system", "prefer 10-flannel.conflist"])
+        {
+            let status = lab.agent(node)?["status"].to_string();
+            ensure!(status.contains(cause), "{}: {status}", node.name);
+        }
+        lab.nodes[1].sh("test ! -e /etc/cni/net.d/10-overlay.conflist")
+    });
+    lab.nodes[0].sh("mount -t bpf bpf /sys/fs/bpf")?;
+    lab.nodes[1].sh("rm /etc/cni/net.d/10-flannel.conflist")?;
+    // New pods skip the back-off. The following steps are the control.
+    lab.delete(AGENTS)?;
+    named.map(drop)
+}
+
+pub(crate) fn no_pod_cidr(lab: &Lab) -> Result<()> {
+    lab.sh(APPLY)?;
+    let node = &lab.nodes[1];
+    until("the agent runs", SLOW, || node.overlay("status"))?;
+    let early = lab.create("pods", &pod("early", node, json!({})))?;
+    until("the pod's events name the cause", SLOW, || {
+        let events = lab.events(text(&early["metadata"]["name"]))?;
+        ensure!(events.contains("podCIDR"), "{events}");
+        Ok(())
+    })?;
+    let agent = lab.agent(node)?;
+    ensure!(!is_ready(&agent), "the agent is ready without a podCIDR");
+    ensure!(agent["status"]["containerStatuses"][0]["restartCount"] == 0, "it restarts: {}", agent["status"]);
+    Ok(())
+}
+
+pub(crate) fn installed(cluster: &Cluster<'_>) -> Result<()> {
+    let lab = cluster.lab;
+    // The pod that waited for a podCIDR starts by itself.
+    lab.ready("early", lab.pods("early")?.len())?;
+    lab.remove("early")?;
+    for (node, web) in lab.nodes.iter().zip(&cluster.web) {
+        let object = lab.get(&format!("/api/v1/nodes/{}", node.name))?;
+        let network = condition(&object, "NetworkUnavailable");
+        ensure!(
+            is_ready(&object) && network["status"] == "False" && network["reason"] == "OverlayIsUp",
+            "{object}"
+        );
+        for (family, ip) in web.ips.iter().enumerate() {
+            let range: ipnet::IpNet = text(&object["spec"]["podCIDRs"][family]).parse()?;
+            ensure!(range.contains(ip), "{ip} is not in {range}");
+        }
+        let agent = lab.agent(node)?;
+        let status =
+            format!("kubectl -n kube-system exec {} -- overlay status", text(&agent["metadata"]["name"]));
+        until("the agent is healthy", SOON, || lab.sh(&status))?;
+        // BPF, PERFMON, NET_ADMIN and NET_BIND_SERVICE, under a seccomp filter.
+        let process = node.sh(&format!("cat /proc/{}/status", lab.process(&agent)?.1))?;
+        ensure!(
+            process.contains("CapEff:\t000000c000001400") && process.contains("Seccomp:\t2"),
+            "{process}"
+        );
+    }
+    Ok(())
+}
+
+/// The commands of the manual leave the nodes as they were.
+pub(crate) fn uninstall(cluster: &Cluster<'_>) -> Result<()> {
+    let lab = cluster.lab;
+    let installed = format!("{:?}", &snapshot(lab)? - cluster.before_install);
+    for ours in [
+        "overlay-cni",
+        "10-overlay.conflist",
+        "/sys/fs/bpf/overlay",
+        "inet overlay",
+        "n2: overlay/",
+        "dev ov-",
+    ] {
+        ensure!(installed.contains(ours), "the snapshot does not see {ours}: {installed}");
+    }
+    lab.sh("kubectl -n kube-system patch daemonset overlay --patch-file deploy/kubernetes/uninstall.yaml")?;
+    lab.rolled_out()?;
+    lab.sh("kubectl delete -k deploy/kubernetes")?;
+    until("the nodes are as before", SOON, || {
+        ensure!(lab.items(AGENTS)?.is_empty(), "pods are left");
+        ensure_same(cluster.before_install, &snapshot(lab)?)
+    })
+}

@@ -1,0 +1,90 @@
+//! The control plane and its credentials.
+
+use anyhow::Result;
+use overlay_lab::docker::until;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use serde_json::json;
+
+use super::{Lab, SLOW, current};
+
+/// The administrator's kubeconfig on every node.
+pub(crate) const KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
+const SERVICES: &str = "--service-cluster-ip-range=10.96.0.0/16,fd96::/112";
+
+impl Lab {
+    pub(super) fn start_control_plane(&self) -> Result<()> {
+        self.write_credentials()?;
+        let client = "http://127.0.0.1:2379";
+        let urls = format!("--listen-client-urls={client} --advertise-client-urls={client}");
+        self.nodes[0].start(
+            "etcd",
+            &format!("--data-dir=/run/etcd --listen-peer-urls=http://127.0.0.1:2380 {urls}"),
+        )?;
+        self.nodes[0].start("kubectl", "proxy")?;
+        self.start_api_server()
+    }
+
+    pub(crate) fn start_api_server(&self) -> Result<()> {
+        let gates = if self.servers == current()? { "" } else { "--feature-gates=IPv6DualStack=true" };
+        let flags = format!(
+            "--etcd-servers=http://127.0.0.1:2379 --advertise-address={} {SERVICES} {gates} \
+             --tls-cert-file=/run/api.crt --tls-private-key-file=/run/api.key --token-auth-file=/run/tokens \
+             --service-account-key-file=/run/api.crt --service-account-signing-key-file=/run/api.key \
+             --service-account-issuer=https://kubernetes.default.svc --authorization-mode=Node,RBAC \
+             --kubelet-preferred-address-types=InternalIP --allow-privileged=false",
+            self.nodes[0].ips[0]
+        );
+        self.nodes[0].start(&self.servers.join("kube-apiserver").to_string_lossy(), &flags)?;
+        until("the API server is ready", SLOW, || self.request("GET", "/readyz", "")).map(drop)
+    }
+
+    pub(crate) fn start_scheduler(&self) -> Result<()> {
+        self.nodes[0].start("kube-scheduler", &format!("{} --kubeconfig={KUBECONFIG}", Self::ALONE))
+    }
+
+    /// Without leader election a controller survives the API server's absence.
+    const ALONE: &str = "--leader-elect=false --secure-port=0";
+
+    /// Starts the controller manager, which gives nodes their podCIDRs only if it `allocates`.
+    pub(crate) fn start_controllers(&self, allocates: bool) -> Result<()> {
+        // The grace period outlasts the API server's absence. Else Kubernetes itself takes all pods out of their services.
+        let flags = format!(
+            "{} --kubeconfig={KUBECONFIG} {SERVICES} --root-ca-file=/etc/kubernetes/ca.crt \
+             --allocate-node-cidrs={allocates} --cluster-cidr=10.244.0.0/16,fd44::/56 \
+             --node-monitor-grace-period=10m --flex-volume-plugin-dir=/run/volume-plugins",
+            Self::ALONE
+        );
+        self.nodes[0].start("kube-controller-manager", &flags)
+    }
+
+    /// A user's token is its name: only the lab reaches this server.
+    fn write_credentials(&self) -> Result<()> {
+        let first = &self.nodes[0];
+        let mut authority = CertificateParams::default();
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        authority.distinguished_name.push(DnType::CommonName, "lab");
+        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let (key, names) = (KeyPair::generate()?, [first.ips[0].to_string(), "10.96.0.1".to_owned()]);
+        first.write("/run/api.crt", &CertificateParams::new(names)?.signed_by(&key, &authority)?.pem())?;
+        first.write("/run/api.key", &key.serialize_pem())?;
+        let cluster = json!({
+            "server": format!("https://{}:6443", first.ips[0]),
+            "certificate-authority": "/etc/kubernetes/ca.crt",
+        });
+        let mut tokens = vec!["admin,admin,admin,system:masters".to_owned()];
+        for node in &self.nodes {
+            tokens.push(format!("{0},system:node:{0},{0},system:nodes", node.name));
+            node.write("/etc/kubernetes/ca.crt", &authority.pem())?;
+            for (path, token) in [(KUBECONFIG, "admin"), ("/etc/kubernetes/kubelet.conf", &node.name)] {
+                let config = json!({
+                    "apiVersion": "v1", "kind": "Config", "current-context": "lab",
+                    "clusters": [{ "name": "lab", "cluster": cluster }],
+                    "users": [{ "name": "lab", "user": { "token": token } }],
+                    "contexts": [{ "name": "lab", "context": { "cluster": "lab", "user": "lab" } }],
+                });
+                node.write(path, &format!("{config:#}"))?;
+            }
+        }
+        first.write("/run/tokens", &tokens.join("\n"))
+    }
+}

@@ -1,0 +1,110 @@
+//! A host of the lab, and the programs that run on it.
+
+use std::{
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use overlay_lab::{
+    Netns, Underlay, add_address,
+    docker::{Keeper, SOON, until},
+    run,
+};
+use serde_json::Value;
+
+use super::{current, given};
+
+pub(crate) struct Node {
+    pub(crate) name: String,
+    /// IPv4, then IPv6.
+    pub(crate) ips: [IpAddr; 2],
+    keeper: Keeper,
+    pub(crate) netns: Netns,
+}
+
+impl Node {
+    pub(super) fn new(
+        lab: &str,
+        name: &str,
+        ips: [IpAddr; 2],
+        underlay: &Underlay,
+        files: &Path,
+        logs: &Path,
+    ) -> Result<Self> {
+        let netns = Netns::new(&format!("{lab}-{name}"))?;
+        underlay.attach(&netns, "eth0", ips[0], 24, name)?;
+        add_address(&netns, "eth0", ips[1], 64)?;
+        let keeper = Keeper::start(&netns, &files.join(name), name, None)?;
+        let (node, logs) = (Self { name: name.to_owned(), ips, keeper, netns }, logs.join(name));
+        fs::create_dir_all(&logs)?;
+        node.script(include_str!("../files/node.sh"), &[&logs.to_string_lossy()])?;
+        node.write("/etc/hostname", name)?;
+        Ok(node)
+    }
+
+    /// Runs a shell command on the host, at the root of the repository, as a user would type it.
+    pub(crate) fn sh(&self, line: &str) -> Result<String> {
+        self.script(line, &[])
+    }
+
+    /// The same, with arguments for `$1` and so on.
+    pub(crate) fn script(&self, script: &str, arguments: &[&str]) -> Result<String> {
+        let ours = given("OVERLAY_BIN")?.with_file_name("");
+        let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", ours.display());
+        let mut command = self.keeper.command("env");
+        // The user's own kubeconfig and proxy stay out of the lab.
+        command.env_clear().env("PATH", format!("{}:{path}", current()?.display()));
+        command.env("HOME", "/run").env("KUBECONFIG", super::KUBECONFIG);
+        command.args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "bash", "-c", script, &self.name]);
+        run(command.args(arguments))
+    }
+
+    /// Starts a program in the background. Its file name names its log, and is what `stop` takes.
+    pub(crate) fn start(&self, program: &str, flags: &str) -> Result<()> {
+        let words: Vec<&str> = [program].into_iter().chain(flags.split_whitespace()).collect();
+        self.script(r#""$@" >> "/var/log/${1##*/}.log" 2>&1 & echo $! > "/run/${1##*/}.pid""#, &words)
+            .map(drop)
+    }
+
+    /// Kills a program that `start` started, and waits for its end.
+    pub(crate) fn stop(&self, program: &str) -> Result<()> {
+        self.kill(self.sh(&format!("cat /run/{program}.pid"))?.trim())
+    }
+
+    /// Kills a process by the id that it has on this host.
+    pub(crate) fn kill(&self, pid: &str) -> Result<()> {
+        self.script("kill -KILL $1 && while [ -e /proc/$1/exe ]; do sleep 0.1; done", &[pid]).map(drop)
+    }
+
+    /// A path of the host, as the test can open it.
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
+        self.keeper.path(Path::new(path))
+    }
+
+    pub(crate) fn write(&self, path: &str, text: &str) -> Result<()> {
+        fs::write(self.path(path), text).with_context(|| format!("cannot write {path} on {}", self.name))
+    }
+
+    /// Asks the host's agent. `status` exits with 1 when degraded, and still answers.
+    pub(crate) fn overlay(&self, command: &str) -> Result<Value> {
+        let said = self.sh(&format!("overlay {command} -o json 2>&1 || true"))?;
+        serde_json::from_str(&said).with_context(|| format!("overlay {command} on {}: {said}", self.name))
+    }
+
+    pub(super) fn start_kubelet(&self, lab: &str, images: &[PathBuf]) -> Result<()> {
+        self.write("/run/containerd.toml", include_str!("../files/containerd.toml"))?;
+        self.start("containerd", "--config /run/containerd.toml")?;
+        until("containerd answers", SOON, || self.sh("ctr version"))?;
+        for image in images {
+            fs::copy(image, self.path("/run/image.tar"))?;
+            self.sh("ctr -n k8s.io images import /run/image.tar && rm /run/image.tar")?;
+        }
+        self.script(include_str!("../files/cgroup.sh"), &[lab, &self.name])?;
+        self.write("/run/kubelet.yaml", include_str!("../files/kubelet.yaml"))?;
+        let Self { name, ips: [v4, v6], .. } = self;
+        let files = "--config=/run/kubelet.yaml --kubeconfig=/etc/kubernetes/kubelet.conf";
+        self.start("kubelet", &format!("{files} --node-ip={v4},{v6} --cgroup-root=/{lab}/{name}"))
+    }
+}

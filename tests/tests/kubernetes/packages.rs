@@ -1,0 +1,45 @@
+//! What is shipped: the manifests, the chart and the Debian package.
+
+use anyhow::{Result, ensure};
+
+use crate::{
+    cluster::APPLY,
+    lab::{Lab, given},
+};
+
+const TEMPLATE: &str = "helm template overlay deploy/helm/overlay -n kube-system";
+
+/// Checks that a command fails and says `why`.
+fn refused(lab: &Lab, line: &str, why: &str) -> Result<()> {
+    let said = lab.sh(&format!("! {{ {line}; }} 2>&1"))?;
+    ensure!(said.contains(why), "`{line}` said: {said}");
+    Ok(())
+}
+
+pub(crate) fn manifests(lab: &Lab) -> Result<()> {
+    let said = lab.sh(&format!("{APPLY} --dry-run=server --validate=strict --warnings-as-errors"))?;
+    ensure!(said.contains("daemonset.apps/overlay created (server dry run)"), "{said}");
+    // Control: the server checks, and it would refuse a privileged container.
+    let edit = "sed 's/allowPrivilegeEscalation: false/privileged: true/' deploy/kubernetes/overlay.yaml";
+    refused(lab, &format!("{edit} | kubectl apply --dry-run=server -f -"), "disallowed by cluster policy")
+}
+
+pub(crate) fn chart(lab: &Lab) -> Result<()> {
+    lab.sh("helm lint --strict deploy/helm/overlay")?;
+    // Kustomize writes both in the same form.
+    lab.sh("mkdir /run/chart && echo 'resources: [all.yaml]' > /run/chart/kustomization.yaml")?;
+    let compare = "> /run/chart/all.yaml && kubectl kustomize /run/chart > /run/chart/out \
+                   && kubectl kustomize deploy/kubernetes | diff - /run/chart/out";
+    lab.sh(&format!("{TEMPLATE} {compare}"))?;
+    let values =
+        "--set kubernetes.mtu=1400,cni.allowOther=true,maxUnavailable=10%,imagePullSecrets[0].name=key";
+    refused(lab, &format!("{TEMPLATE} {values} {compare}"), "mtu = 1400\n")?;
+    lab.sh("kubectl apply --dry-run=server -f /run/chart/all.yaml")?;
+    refused(lab, &format!("{TEMPLATE} --set kubernetes.mut=1400"), "mut")
+}
+
+pub(crate) fn deb(lab: &Lab) -> Result<()> {
+    let package = given("OVERLAY_DEB")?;
+    let line = r#"unshare --mount bash tests/tests/kubernetes/files/deb.sh "$1""#;
+    lab.outside.script(line, &[&package.to_string_lossy()]).map(drop)
+}

@@ -1,0 +1,76 @@
+//! The time to start a pod, with our plugin and with the reference plugin `bridge` in turns on one node.
+
+use std::{
+    fs, thread,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Result, ensure};
+use overlay_lab::{docker::until, figure};
+use serde_json::json;
+
+use crate::{
+    cluster::Cluster,
+    lab::{Lab, Node, SLOW, text},
+    objects::pod,
+};
+
+const ROUNDS: usize = 15;
+/// It sorts before ours, so containerd uses it while it exists.
+const BRIDGE: &str = "/etc/cni/net.d/00-bridge.conflist";
+/// Time for containerd to read its directory again.
+const RELOAD: Duration = Duration::from_millis(200);
+
+pub(crate) fn beside_bridge(cluster: &Cluster<'_>) -> Result<()> {
+    let (lab, node) = (cluster.lab, &cluster.lab.nodes[1]);
+    // The bridge at its fastest: no masquerade, and no IPv6, for which it waits out duplicate address detection.
+    let ipam = json!({ "type": "host-local", "subnet": "10.250.0.0/24", "routes": [{ "dst": "0.0.0.0/0" }] });
+    let plugin = json!({ "type": "bridge", "isGateway": true, "ipam": ipam });
+    let list = json!({ "cniVersion": "1.0.0", "name": "bridge", "plugins": [plugin] }).to_string();
+    let (mut ours, mut bridge) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        node.write(BRIDGE, &list)?;
+        let took = start(lab, node, "10.250.");
+        fs::remove_file(node.path(BRIDGE))?;
+        bridge.push(took?);
+        ours.push(start(lab, node, "10.244.")?);
+    }
+    node.netns.ip("link del cni0")?;
+    let ratio =
+        median("start_time", "overlay", ours).div_duration_f64(median("start_time", "bridge", bridge));
+    figure("start_time", "overlay / bridge (goal 1.1 at most)", format!("{ratio:.2}"));
+    Ok(())
+}
+
+/// Prints the median and the range of some times; returns the median.
+pub(crate) fn median(step: &str, what: &str, mut times: Vec<Duration>) -> Duration {
+    times.sort();
+    let [least, middle, most] = [0, times.len() / 2, times.len() - 1].map(|index| times[index]);
+    figure(
+        step,
+        &format!("{what}, median of {}", times.len()),
+        format!("{middle:.1?} ({least:.1?} to {most:.1?})"),
+    );
+    middle
+}
+
+/// The time from the request until the container prints its address. The pod's status lags by up to a second.
+fn start(lab: &Lab, node: &Node, prefix: &str) -> Result<Duration> {
+    thread::sleep(RELOAD);
+    let mut timed = pod("timed", node, json!({ "command": ["ip", "-o", "-4", "address", "show", "eth0"] }));
+    timed["spec"]["restartPolicy"] = "Never".into();
+    let asked = SystemTime::now();
+    let made = &lab.create("pods", &timed)?["metadata"];
+    let log = node.path(&format!(
+        "/var/log/pods/default_{}_{}/main/0.log",
+        text(&made["name"]),
+        text(&made["uid"])
+    ));
+    let printed = until("the pod prints its address", SLOW, || {
+        let line = fs::read_to_string(&log)?;
+        ensure!(line.contains(&format!("inet {prefix}")), "it printed {line:?}");
+        Ok(fs::metadata(&log)?.modified()?)
+    })?;
+    lab.remove("timed")?;
+    Ok(printed.duration_since(asked)?)
+}

@@ -1,0 +1,50 @@
+//! What the tier `kubernetes` runs. Debian has no Kubernetes servers, so they come from conda-forge, below `target/conda`.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use anyhow::{Context as _, Result};
+use overlay_lab::remove_dir;
+
+use super::Programs;
+use crate::{build, deb, image, project, setup, ui::Progress};
+
+const CURRENT: [&str; 5] =
+    ["kubernetes-server=1.34", "kubernetes-node=1.34", "kubernetes-client=1.34", "etcd", "kubernetes-helm"];
+/// The last version without `discovery.k8s.io/v1`.
+const OLD: [&str; 1] = ["kubernetes-server=1.20"];
+
+/// Installs the servers, and builds the image and the package.
+pub(super) fn programs(release: bool) -> Result<Programs> {
+    let (current, old) = (install("kubernetes-1.34", &CURRENT)?, install("kubernetes-1.20", &OLD)?);
+    let binary = build::static_binary(release)?;
+    Ok(vec![
+        ("OVERLAY_KUBERNETES_DIR", current),
+        ("OVERLAY_OLD_KUBERNETES_DIR", old),
+        ("OVERLAY_IMAGE", image::write(&binary)?),
+        ("OVERLAY_DEB", deb::write(&binary)?),
+        ("OVERLAY_BIN", binary),
+    ])
+}
+
+/// Installs packages unless they are there; returns the directory of their programs.
+fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let conda = project::target_dir().join("conda");
+    let prefix = conda.join(name);
+    // Written last, so an interrupted installation is done again.
+    let (stamp, wanted) = (prefix.join("installed"), packages.join(" "));
+    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
+        let micromamba = project::find_command("micromamba").context(
+            "micromamba is missing, which installs Kubernetes from conda-forge; put its one binary in PATH, as \
+             https://mamba.readthedocs.io describes under Installation",
+        )?;
+        let progress = Progress::start(format!("installing  {name} (conda-forge, below target)"));
+        remove_dir(&prefix)?;
+        let mut command = Command::new(micromamba);
+        command.args(["create", "--yes", "--override-channels", "--channel", "conda-forge"]);
+        command.arg("--root-prefix").arg(conda.join("root")).arg("--prefix").arg(&prefix).args(packages);
+        setup::logged(&mut command, "micromamba")?;
+        fs::write(stamp, wanted)?;
+        progress.finish();
+    }
+    Ok(prefix.join("bin"))
+}
