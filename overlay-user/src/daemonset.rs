@@ -11,10 +11,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 
-use crate::{paths::Paths, util::files};
-
-/// The plugin's file name, and its `type` in the configuration.
-const PLUGIN: &str = "overlay-cni";
+use crate::{paths::Paths, plugin::CNI_NAME, util::files};
 
 /// A step on a Kubernetes node.
 #[derive(Debug, Subcommand)]
@@ -65,7 +62,7 @@ pub(crate) struct Conf {
 pub(crate) fn run(paths: &Paths, step: &Step) -> Result<String> {
     match step {
         Step::InstallPlugin(node) => {
-            let plugin = node.bin_dir.join(PLUGIN);
+            let plugin = node.bin_dir.join(CNI_NAME);
             files::install_self(&plugin).with_context(|| {
                 format!("cannot write {}; give a writable directory as --bin-dir", plugin.display())
             })?;

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use anyhow::{Context as _, Result, bail};
 use serde_json::json;
 
-use super::PLUGIN;
+use super::CNI_NAME;
 use crate::util::files;
 
 /// Our file in the runtime's configuration directory.
@@ -34,7 +34,7 @@ pub(super) fn install(dir: &Path, run_dir: &Path, allow_other: bool) -> Result<S
         "cniVersion": "1.0.0",
         "name": "overlay",
         "plugins": [{
-            "type": PLUGIN,
+            "type": CNI_NAME,
             "network": "pods",
             "runDir": run_dir.to_str().context("--run-dir is not UTF-8; give another directory")?,
             "capabilities": { "portMappings": true },

@@ -10,7 +10,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{Conf, Node, PLUGIN, api_server, conflist};
+use super::{CNI_NAME, Conf, Node, api_server, conflist};
 use crate::{config::Config, kubernetes, paths::Paths, uninstall, util::files};
 
 /// Cleans the node. It can run again after a failure at any step.
@@ -25,9 +25,11 @@ pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result
     let left = kubernetes::leave(paths, &config);
     // The configuration goes before the plugin that it names. Its directory stays: containerd stops watching one that
     // was deleted (projectcalico/calico#8694).
-    for path in
-        [conf.conf_dir.join(conflist::NAME), node.bin_dir.join(PLUGIN), paths.run_dir.join(api_server::NOTE)]
-    {
+    for path in [
+        conf.conf_dir.join(conflist::NAME),
+        node.bin_dir.join(CNI_NAME),
+        paths.run_dir.join(api_server::NOTE),
+    ] {
         files::remove(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     }
     uninstall::remove(paths)?;

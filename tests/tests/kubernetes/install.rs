@@ -79,8 +79,23 @@ pub(crate) fn installed(cluster: &Cluster<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The commands of the manual leave the nodes as they were.
+/// The commands of the manual leave the nodes as they were: first with pods still there, then after a Helm install.
 pub(crate) fn uninstall(cluster: &Cluster<'_>) -> Result<()> {
+    let lab = cluster.lab;
+    remove(cluster, "kubectl delete -k deploy/kubernetes")?;
+    lab.sh(
+        "helm install overlay deploy/helm/overlay -n kube-system --set kubernetes.mtu=1400,metrics.port=9700",
+    )?;
+    lab.rolled_out()?;
+    lab.create("pods", &pod("again", &lab.nodes[1], json!({ "command": ["answer"] })))?;
+    let again = lab.ready("again", 1)?;
+    cluster.hosts[0].reaches(again[0].at(80)[0], &again)?;
+    lab.sh(&format!("kubectl exec {} -- ip link show eth0 | grep 'mtu 1400'", again[0].name))?;
+    lab.remove("again")?;
+    remove(cluster, "helm uninstall overlay -n kube-system")
+}
+
+fn remove(cluster: &Cluster<'_>, delete: &str) -> Result<()> {
     let lab = cluster.lab;
     let installed = format!("{:?}", &snapshot(lab)? - cluster.before_install);
     for ours in [
@@ -95,7 +110,7 @@ pub(crate) fn uninstall(cluster: &Cluster<'_>) -> Result<()> {
     }
     lab.sh("kubectl -n kube-system patch daemonset overlay --patch-file deploy/kubernetes/uninstall.yaml")?;
     lab.rolled_out()?;
-    lab.sh("kubectl delete -k deploy/kubernetes")?;
+    lab.sh(delete)?;
     until("the nodes are as before", SOON, || {
         ensure!(lab.items(AGENTS)?.is_empty(), "pods are left");
         ensure_same(cluster.before_install, &snapshot(lab)?)

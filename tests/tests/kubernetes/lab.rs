@@ -6,7 +6,7 @@ mod control;
 mod node;
 
 use std::{
-    env,
+    env, fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
     time::Duration,
@@ -77,6 +77,8 @@ impl Lab {
     pub(crate) fn start_kubelets(&self) -> Result<()> {
         let (root, archive) = (self.files.dir().join("image"), self.files.dir().join("image.tar"));
         image_root(&root, &[Path::new(ANSWER), Path::new("/usr/sbin/dnsmasq")])?;
+        // dnsmasq looks its user up.
+        fs::write(root.join("etc/passwd"), "nobody:x:65534:65534::/:/bin/sh\n")?;
         let idle = ["sh", "-c", "trap exit TERM; sleep 1000000 & wait"];
         oci::write(&root, POD_IMAGE, &json!({ "Cmd": idle, "Env": ["PATH=/bin"] }), &archive)?;
         let images = [archive, given("OVERLAY_IMAGE")?];

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{docker::until, figure};
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use crate::{
     objects::pod,
 };
 
-const ROUNDS: usize = 15;
+const ROUNDS: usize = 21;
 /// It sorts before ours, so containerd uses it while it exists.
 const BRIDGE: &str = "/etc/cni/net.d/00-bridge.conflist";
 /// Time for containerd to read its directory again.
@@ -35,10 +35,22 @@ pub(crate) fn beside_bridge(cluster: &Cluster<'_>) -> Result<()> {
         bridge.push(took?);
         ours.push(start(lab, node, "10.244.")?);
     }
+    lab.remove("timed")?;
     node.netns.ip("link del cni0")?;
-    let ratio =
-        median("start_time", "overlay", ours).div_duration_f64(median("start_time", "bridge", bridge));
-    figure("start_time", "overlay / bridge (goal 1.1 at most)", format!("{ratio:.2}"));
+    for (index, part) in ["pod", "sandbox"].into_iter().enumerate() {
+        let [ours, bridge] = [("overlay", &ours), ("bridge", &bridge)].map(|(plugin, times)| {
+            median(
+                "start_time",
+                &format!("{part} with {plugin}"),
+                times.iter().map(|both| both[index]).collect(),
+            )
+        });
+        figure(
+            "start_time",
+            &format!("{part}, overlay / bridge"),
+            format!("{:.2}", ours.div_duration_f64(bridge)),
+        );
+    }
     Ok(())
 }
 
@@ -54,11 +66,12 @@ pub(crate) fn median(step: &str, what: &str, mut times: Vec<Duration>) -> Durati
     middle
 }
 
-/// The time from the request until the container prints its address. The pod's status lags by up to a second.
-fn start(lab: &Lab, node: &Node, prefix: &str) -> Result<Duration> {
+/// The time from the request until the container prints its address, and the part of it that the sandbox took.
+/// The pod's status would lag by up to a second.
+fn start(lab: &Lab, node: &Node, prefix: &str) -> Result<[Duration; 2]> {
     thread::sleep(RELOAD);
-    let mut timed = pod("timed", node, json!({ "command": ["ip", "-o", "-4", "address", "show", "eth0"] }));
-    timed["spec"]["restartPolicy"] = "Never".into();
+    let script = "ip -o -4 address show eth0; exec sleep 1000";
+    let timed = pod("timed", node, json!({ "command": ["sh", "-c", script] }));
     let asked = SystemTime::now();
     let made = &lab.create("pods", &timed)?["metadata"];
     let log = node.path(&format!(
@@ -71,6 +84,14 @@ fn start(lab: &Lab, node: &Node, prefix: &str) -> Result<Duration> {
         ensure!(line.contains(&format!("inet {prefix}")), "it printed {line:?}");
         Ok(fs::metadata(&log)?.modified()?)
     })?;
-    lab.remove("timed")?;
-    Ok(printed.duration_since(asked)?)
+    Ok([printed.duration_since(asked)?, sandbox(node, text(&made["uid"]))?])
+}
+
+/// How long `RunPodSandbox` took, which calls the plugin, by containerd's log.
+fn sandbox(node: &Node, uid: &str) -> Result<Duration> {
+    let log = fs::read_to_string(node.path("/var/log/containerd.log"))?;
+    let lines = log.lines().filter(|line| line.contains("RunPodSandbox") && line.contains(uid));
+    let mut times = lines.filter_map(|line| humantime::parse_rfc3339(line.split('"').nth(1)?).ok());
+    let (began, ended) = times.next().zip(times.next_back()).context("containerd did not log the sandbox")?;
+    Ok(ended.duration_since(began)?)
 }

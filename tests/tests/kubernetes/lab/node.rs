@@ -56,7 +56,7 @@ impl Node {
         let mut command = self.keeper.command("env");
         // The user's own kubeconfig and proxy stay out of the lab.
         command.env_clear().env("PATH", format!("{}:{path}", current()?.display()));
-        command.env("HOME", "/run").env("KUBECONFIG", super::KUBECONFIG);
+        command.env("HOME", "/run").env("TZ", "UTC").env("KUBECONFIG", super::KUBECONFIG);
         command.args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "bash", "-c", script, &self.name]);
         run(command.args(arguments))
     }
