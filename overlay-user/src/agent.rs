@@ -31,6 +31,7 @@ mod moved;
 mod node_keys;
 mod notify;
 mod outward;
+mod pods;
 mod preflight;
 mod readiness;
 mod reconcile;

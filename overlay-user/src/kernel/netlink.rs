@@ -11,6 +11,7 @@ pub mod decoders;
 mod ethtool;
 pub(super) mod generic;
 pub mod headroom;
+pub mod host_routes;
 pub mod links;
 pub mod routes;
 pub(crate) mod shaping;
