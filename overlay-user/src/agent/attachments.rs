@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::core::Agent;
+use super::{core::Agent, host_ports::Destination};
 use crate::{
     api::{
         queue::DetachQueue,
@@ -16,6 +16,11 @@ use crate::{
 impl Agent {
     pub(super) fn attachments(&self) -> impl Iterator<Item = (&EndpointId, &Attachment)> {
         self.bindings.iter().filter_map(|(id, binding)| Some((id, binding.attachment.as_ref()?)))
+    }
+
+    /// Whether a host port leads to a runtime's container. The agent must not bind such a port: podman binds it itself.
+    pub(super) fn is_attachment(&self, to: &Destination) -> bool {
+        matches!(to, Destination::Endpoint(id) if self.bindings.get(id).is_some_and(|binding| binding.attachment.is_some()))
     }
 
     /// Removes the attachment that matches, if any. Finding and removing are one step: a freed endpoint's ID may be

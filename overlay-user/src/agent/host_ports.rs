@@ -64,6 +64,7 @@ impl Agent {
     pub(super) fn take_port(&mut self, port: &HostPort) -> Result<(), Obstacle> {
         match self.needs(port.at) {
             Some(what) => Err(Obstacle::Node(what)),
+            None if self.is_attachment(&port.to) => self.host_ports.take_unbound(port),
             None => self.host_ports.take(port),
         }
     }

@@ -1,7 +1,5 @@
 //! Bad input gets its code and a sentence, and leaves nothing behind.
 
-use std::net::TcpListener;
-
 use serde_json::json;
 
 use crate::{
@@ -77,22 +75,22 @@ fn a_failure_at_any_step_leaves_nothing() {
     let ports = json!([{ "hostPort": 8080, "containerPort": 80 }]);
     let call = call
         .with("runtimeConfig", json!({ "portMappings": ports, "bandwidth": { "ingressRate": 1_000_000 } }));
-    let before = (site.traces(0), devices(&pod));
+    let empty = devices(&pod);
     let fails = |code, words| {
+        let before = (site.traces(0), empty.clone());
         call.fails("ADD", code, words);
         assert_eq!((site.traces(0), devices(&pod)), before, "{words}");
     };
     pod.sysctl("net/ipv6/conf/default/disable_ipv6", "1").expect("set");
     fails(100, "IPv6 is turned off");
     pod.sysctl("net/ipv6/conf/default/disable_ipv6", "0").expect("set");
-    let server =
-        site.host(0).netns.enter(|| TcpListener::bind("0.0.0.0:8080")).expect("entered").expect("bound");
+    let (other, twin) = site.pod(0, "b");
+    call.of(&other).add();
     fails(100, "8080/tcp");
-    drop(server);
+    call.of(&other).passes("DEL");
 
     call.add();
     let ifb = devices(&pod).into_iter().find(|name| name.starts_with("ifb")).expect("a device for the limit");
-    let (_twin, twin) = site.pod(0, "b");
     twin.env("CNI_CONTAINERID", pod.name()).fails("ADD", 100, "attached already");
     call.passes("DEL");
     pod.ip(&format!("link add {ifb} type ifb")).expect("in the way");
@@ -102,5 +100,5 @@ fn a_failure_at_any_step_leaves_nothing() {
     let tiny = twin.with("name", "tiny");
     tiny.add();
     tiny.of(&pod).fails("ADD", 100, "no address left");
-    assert_eq!(devices(&pod), before.1);
+    assert_eq!(devices(&pod), empty);
 }

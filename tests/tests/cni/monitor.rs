@@ -70,7 +70,7 @@ fn metrics_and_probes_follow_the_node() {
         assert!(!pod.ping([10, 1, 255, 254].into()));
     });
     grows("overlay_services", &|| {
-        _ = host.ask(&["service", "create", "www", "--network", "blue", "--label", "www"]).expect("a service")
+        _ = host.ask(&["service", "add", "www", "--network", "blue", "--label", "www"]).expect("a service")
     });
     grows(r#"overlay_repairs_total{kind="filter"}"#, &|| {
         host.netns.run(&["nft", "delete", "table", "inet", "overlay"]).expect("deleted");

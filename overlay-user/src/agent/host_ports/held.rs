@@ -149,21 +149,34 @@ impl HostPorts {
     pub(super) fn take(&mut self, port: &HostPort) -> Result<(), Obstacle> {
         let mut taken = Vec::new();
         for place in port.places() {
-            let first = Place { ip: Ipv4Addr::UNSPECIFIED.into(), ..place };
-            let there = self
-                .held
-                .range(first..)
-                .take_while(|(other, _)| (other.protocol, other.port) == (place.protocol, place.port));
-            let others = there.clone().find(|(other, held)| other.meets(&place) && held.to != port.to);
-            if let Some((_, other)) = others {
-                return Err(Obstacle::Leads(other.to.clone()));
-            }
+            self.check_free(place, port)?;
             if self.held.get(&place).is_none_or(|held| held.socket.is_none()) {
                 taken.push((place, place.hold(&mut self.sockets)?));
             }
         }
         let held = |(place, socket)| (place, Held { to: port.to.clone(), socket });
         self.held.extend(taken.into_iter().map(held));
+        Ok(())
+    }
+
+    /// As `take`, but binds no socket.
+    pub(super) fn take_unbound(&mut self, port: &HostPort) -> Result<(), Obstacle> {
+        port.places().try_for_each(|place| self.check_free(place, port))?;
+        self.keep(port);
+        Ok(())
+    }
+
+    /// Checks that one place of a port leads nowhere else.
+    fn check_free(&self, place: Place, port: &HostPort) -> Result<(), Obstacle> {
+        let first = Place { ip: Ipv4Addr::UNSPECIFIED.into(), ..place };
+        let there = self
+            .held
+            .range(first..)
+            .take_while(|(other, _)| (other.protocol, other.port) == (place.protocol, place.port));
+        let others = there.clone().find(|(other, held)| other.meets(&place) && held.to != port.to);
+        if let Some((_, other)) = others {
+            return Err(Obstacle::Leads(other.to.clone()));
+        }
         Ok(())
     }
 
