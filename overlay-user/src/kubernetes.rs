@@ -39,6 +39,8 @@ use crate::{
 pub const NETWORK: &str = "pods";
 /// The file in the state directory with the names of this node's pods.
 pub(crate) const PODS_FILE: &str = "pods.json";
+/// The file in the run directory with the URL of the kubelet's API server.
+pub(crate) const SERVER_FILE: &str = "api-server";
 /// How long a starting agent waits for the first lists before it answers without a cluster.
 const FIRST_LISTS: Duration = Duration::from_secs(3);
 

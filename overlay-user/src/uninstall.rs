@@ -98,6 +98,7 @@ fn remove_files(dir: &Path) -> io::Result<()> {
         "events.json",
         KEY_FILE,
         crate::kubernetes::PODS_FILE,
+        crate::kubernetes::SERVER_FILE,
     ] {
         files::remove(&dir.join(name))?;
     }

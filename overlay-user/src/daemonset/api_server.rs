@@ -3,13 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use hyper::Uri;
 use kube::config::Kubeconfig;
 
-use crate::util::{files, text_file};
+use crate::{config::server_url, kubernetes::SERVER_FILE, util::{files, text_file}};
 
-/// The file in the run directory that the agent reads.
-pub(super) const NOTE: &str = "api-server";
 /// Where installers put the kubelet's kubeconfig.
 const KUBECONFIGS: [&str; 6] = [
     "etc/kubernetes/kubelet.conf",
@@ -26,7 +23,7 @@ const LONGEST: u64 = 1 << 20;
 ///
 /// Finding none is no error: the agent may have the URL in its configuration, or kube-proxy may run.
 pub(super) fn note(host_root: &Path, run_dir: &Path) -> Result<String> {
-    let note = run_dir.join(NOTE);
+    let note = run_dir.join(SERVER_FILE);
     let unwritable = || format!("cannot write {}; give a writable directory as --run-dir", note.display());
     let mut lines = Vec::new();
     for place in KUBECONFIGS.iter().filter(|place| host_root.join(place).exists()) {
@@ -55,8 +52,7 @@ fn server(text: &str) -> Result<String, &'static str> {
         (None, _) => None,
     };
     let url = cluster.and_then(|named| named.cluster.as_ref()?.server.clone()).ok_or("it names no server")?;
-    let is_url = url.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-    is_url.then_some(url).ok_or("its server is not a URL")
+    server_url(&url).and(Ok(url)).map_err(|_| "its server is not a URL")
 }
 
 #[cfg(test)]
@@ -88,10 +84,10 @@ mod tests {
             said.starts_with("skipped /etc/kubernetes/kubelet.conf") && !said.contains("secret"),
             "{said}"
         );
-        assert_eq!(fs::read_to_string(root.join(NOTE))?, "https://[fd00::1]:6443\n");
+        assert_eq!(fs::read_to_string(root.join(SERVER_FILE))?, "https://[fd00::1]:6443\n");
         fs::remove_file(root.join(KUBECONFIGS[2]))?;
         assert!(note(root, root)?.contains("set cluster.kubernetes.server"));
-        assert!(!root.join(NOTE).exists());
+        assert!(!root.join(SERVER_FILE).exists());
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::json;
 
 use super::CNI_NAME;
-use crate::util::files;
+use crate::{kubernetes::NETWORK, util::files};
 
 /// Our file in the runtime's configuration directory.
 pub(super) const NAME: &str = "10-overlay.conflist";
@@ -35,7 +35,7 @@ pub(super) fn install(dir: &Path, run_dir: &Path, allow_other: bool) -> Result<S
         "name": "overlay",
         "plugins": [{
             "type": CNI_NAME,
-            "network": "pods",
+            "network": NETWORK,
             "runDir": run_dir.to_str().context("--run-dir is not UTF-8; give another directory")?,
             "capabilities": { "portMappings": true },
         }],

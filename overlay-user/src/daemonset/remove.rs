@@ -28,7 +28,7 @@ pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result
     for path in [
         conf.conf_dir.join(conflist::NAME),
         node.bin_dir.join(CNI_NAME),
-        paths.run_dir.join(api_server::NOTE),
+        ,
     ] {
         files::remove(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     }

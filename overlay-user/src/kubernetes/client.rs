@@ -65,7 +65,7 @@ fn in_pod(paths: &Paths) -> anyhow::Result<kube::Config> {
         )
     })?;
     // Without kube-proxy, nothing answers at the server's ClusterIP until this agent has the cluster.
-    let path = paths.run_dir.join("api-server");
+    let path = paths.run_dir.join(super::SERVER_FILE);
     if path.exists() {
         let url = text_file::read(&path, 4096).and_then(|text| server_url(&text));
         config.cluster_url = url.map_err(|message| anyhow!("{}: {message}", path.display()))?;

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use anyhow::Result;
-use overlay_lab::docker::until;
+use anyhow::{Result, ensure};
+use overlay_lab::docker::{SOON, until};
 use serde_json::json;
 
 use crate::{
-    ask::Peer,
+    ask::{Peer, http},
     cluster::Cluster,
     lab::{KUBECONFIG, SLOW},
     objects::{PORT, pod, ports},
@@ -57,13 +57,44 @@ pub(crate) fn external_local(cluster: &Cluster<'_>) -> Result<()> {
     second.into_iter().try_for_each(|to| enters(cluster, to, &cluster.web[..1]))
 }
 
+/// Has the outside route two addresses to the second node.
+fn routed(cluster: &Cluster<'_>, ips: [&str; 2]) -> Result<Vec<SocketAddr>> {
+    let route = |(ip, node): (&str, _)| {
+        cluster.lab.outside.netns.ip(&format!("route add {ip} via {node}"))?;
+        Ok(SocketAddr::new(ip.parse()?, PORT))
+    };
+    ips.into_iter().zip(cluster.hosts[1].ips).map(route).collect()
+}
+
+/// The test acts as the load balancer: it routes its addresses to a node, and asks the nodes' health checks.
+pub(crate) fn load_balancer(cluster: &Cluster<'_>) -> Result<()> {
+    let (lab, ips) = (cluster.lab, ["192.0.2.8", "2001:db8::8"]);
+    let addresses = routed(cluster, ips)?;
+    lab.service("balanced", json!({ "type": "LoadBalancer" }))?;
+    let ingress = ips.map(|ip| json!({ "ip": ip }));
+    lab.patch("services/balanced/status", &json!({ "status": { "loadBalancer": { "ingress": ingress } } }))?;
+    open(cluster, &addresses, &cluster.web)?;
+    let admit = |ranges: [&str; 2]| lab.change("balanced", json!({ "loadBalancerSourceRanges": ranges }));
+    admit(["10.77.0.0/25", "fd77::/121"])?;
+    closed(cluster, &addresses)?;
+    admit(["10.77.0.128/25", "fd77::80/121"])?;
+    addresses.iter().try_for_each(|to| enters(cluster, *to, &cluster.web))?;
+    let local = json!({ "externalTrafficPolicy": "Local", "healthCheckNodePort": 30079, "selector": { "first": "yes" } });
+    lab.change("balanced", local)?;
+    until("only the node with the server is healthy", SOON, || {
+        let check = |node: usize| {
+            lab.outside.netns.enter(|| http(cluster.hosts[node].at(30079)[0], "GET /healthz", "", SOON))
+        };
+        let second = check(1)?;
+        ensure!(second.as_ref().is_err_and(|error| error.to_string().contains("503")), "{second:?}");
+        check(0)?
+    })?;
+    lab.delete("services/balanced")
+}
+
 /// Addresses that the outside routes to a node, and a node's own.
 pub(crate) fn external_ips(cluster: &Cluster<'_>) -> Result<()> {
-    let mut addresses = Vec::new();
-    for (ip, node) in ["192.0.2.7", "2001:db8::7"].into_iter().zip(cluster.hosts[1].ips) {
-        cluster.lab.outside.netns.ip(&format!("route add {ip} via {node}"))?;
-        addresses.push(SocketAddr::new(ip.parse()?, PORT));
-    }
+    let mut addresses = routed(cluster, ["192.0.2.7", "2001:db8::7"])?;
     addresses.extend(cluster.hosts[1].at(PORT));
     let ips: Vec<_> = addresses.iter().map(SocketAddr::ip).collect();
     cluster.lab.service("external", json!({ "externalIPs": ips }))?;

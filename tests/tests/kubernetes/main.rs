@@ -60,6 +60,7 @@ const STEPS: &[(&str, Step)] = &[
     ("node_port", Running(entry::node_port)),
     ("external_local", Running(entry::external_local)),
     ("external_ips", Running(entry::external_ips)),
+    ("load_balancer", Running(entry::load_balancer)),
     ("host_port", Running(entry::host_port)),
     ("network_policy", Running(pods::network_policy)),
     ("start_time", Running(start_time::beside_bridge)),
