@@ -5,7 +5,11 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use kube::config::Kubeconfig;
 
-use crate::{config::server_url, kubernetes::SERVER_FILE, util::{files, text_file}};
+use crate::{
+    config::server_url,
+    kubernetes::SERVER_FILE,
+    util::{files, text_file},
+};
 
 /// Where installers put the kubelet's kubeconfig.
 const KUBECONFIGS: [&str; 6] = [

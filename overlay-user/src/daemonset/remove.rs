@@ -25,11 +25,7 @@ pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result
     let left = kubernetes::leave(paths, &config);
     // The configuration goes before the plugin that it names. Its directory stays: containerd stops watching one that
     // was deleted (projectcalico/calico#8694).
-    for path in [
-        conf.conf_dir.join(conflist::NAME),
-        node.bin_dir.join(CNI_NAME),
-        ,
-    ] {
+    for path in [conf.conf_dir.join(conflist::NAME), node.bin_dir.join(CNI_NAME)] {
         files::remove(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     }
     uninstall::remove(paths)?;
