@@ -66,7 +66,7 @@ fn share_blue(site: &Site, [first, second]: &[Podman; 2]) {
         wait_for("the host port answers", SOON, || greets(&site.host(1).netns, site.host(0).vtep, 8080));
         assert_eq!(second.run("--network blue --rm", &format!("nc {address} 80")), "hello");
     }
-    second.run("--network blue --rm", &format!("ping -c 1 {}", site.host(0).vtep));
+    second.run("--network blue --rm --cap-add NET_RAW", &format!("ping -c 1 {}", site.host(0).vtep));
     first.ask("rm -f -t 0 web").expect("removed");
     for host in [0, 1] {
         let (_, endpoints, attachments) = site.traces(host);

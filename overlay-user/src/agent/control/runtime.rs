@@ -63,7 +63,12 @@ impl Handle {
             agent.choose_declared(&mut add)?;
         }
         drop(agent);
-        self.endpoint_add(add, namespace).await
+        let added = self.endpoint_add(add, namespace).await;
+        if added.is_err() {
+            // The engine has deleted the endpoint. The runtime's next try must not find it still listed.
+            self.follow().await?;
+        }
+        added
     }
 }
 
