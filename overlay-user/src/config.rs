@@ -16,6 +16,7 @@ mod encryption;
 mod gossip;
 mod kubernetes;
 mod log;
+mod metrics;
 mod node;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub use kubernetes::KubernetesSection;
 use kubernetes::PodsNode;
 pub(crate) use kubernetes::server_url;
 pub use log::{LogFormat, LogSection};
+pub use metrics::MetricsSection;
 pub use node::{Endpoints, Hooks, NodeSection, UnderlayMode};
 
 /// The UDP port of VXLAN where the configuration names none (RFC 7348 section 5).
@@ -54,6 +56,8 @@ pub struct Config {
     pub api: ApiSection,
     /// `[log]`
     pub log: LogSection,
+    /// `[metrics]`
+    pub metrics: MetricsSection,
     /// `[trace]`
     pub trace: TraceSection,
 }
@@ -163,7 +167,7 @@ impl Config {
     pub fn parse(text: &str, host_name: &str) -> Result<Self, DocumentError> {
         let document = Document::parse(text)?;
         let root = document.root();
-        root.only(&["node", "vxlan", "encryption", "cluster", "api", "log", "trace"])?;
+        root.only(&["node", "vxlan", "encryption", "cluster", "api", "log", "metrics", "trace"])?;
         let cluster = read_cluster(&root);
         let node = if cluster.as_ref().is_ok_and(|cluster| cluster.engine == Engine::Kubernetes) {
             // The kubelet names a Node in lower case, and for good.
@@ -179,6 +183,7 @@ impl Config {
             cluster: cluster?,
             api: api::read(&root)?,
             log: log::read(&root)?,
+            metrics: metrics::read(&root)?,
             trace: TraceSection { sample: read_sample(&root)? },
         })
     }

@@ -8,6 +8,7 @@ pub mod api;
 pub mod cli;
 pub mod cluster;
 pub mod config;
+mod daemonset;
 #[cfg(feature = "decoders")]
 #[doc(hidden)]
 pub mod decoders;
@@ -20,6 +21,7 @@ pub mod logging;
 mod manual;
 pub mod multicast;
 pub mod paths;
+pub mod plugin;
 pub mod tables;
 pub mod uninstall;
 pub mod util;

@@ -5,6 +5,7 @@ use std::{fs, io, path::Path};
 use anyhow::bail;
 
 use crate::{
+    api::queue::DetachQueue,
     kernel::{
         datapath::bpf,
         firewall,
@@ -20,9 +21,7 @@ use crate::{
 
 /// Removes what an agent with these paths left. It goes on after a failure, and says at the end what stays.
 pub fn remove(paths: &Paths) -> anyhow::Result<()> {
-    if agent_runs(&paths.run_dir)? {
-        bail!("an agent is running in {}; stop it first", paths.run_dir.display());
-    }
+    refuse_beside_agent(paths)?;
     let mut left = Vec::new();
     let mut step = |what: String, result: Result<(), String>| {
         if let Err(error) = result {
@@ -44,6 +43,14 @@ pub fn remove(paths: &Paths) -> anyhow::Result<()> {
     }
     if !left.is_empty() {
         bail!("not removed: {}", left.join("; "));
+    }
+    Ok(())
+}
+
+/// Fails while an agent runs, which would install everything again.
+pub(crate) fn refuse_beside_agent(paths: &Paths) -> anyhow::Result<()> {
+    if agent_runs(&paths.run_dir)? {
+        bail!("an agent is running in {}; stop it first", paths.run_dir.display());
     }
     Ok(())
 }
@@ -80,6 +87,7 @@ fn remove_devices() -> Result<(), String> {
 /// Removes a directory with what we keep in it; other files, and then the directory, stay.
 fn remove_files(dir: &Path) -> io::Result<()> {
     absent_is_done(fs::remove_file(dir.join("overlay.sock")))?;
+    DetachQueue::of(dir).remove()?;
     for name in [
         ENGINE_NOTE,
         "bindings.json",
@@ -90,6 +98,7 @@ fn remove_files(dir: &Path) -> io::Result<()> {
         "events.json",
         KEY_FILE,
         crate::kubernetes::PODS_FILE,
+        crate::kubernetes::SERVER_FILE,
     ] {
         files::remove(&dir.join(name))?;
     }

@@ -101,7 +101,7 @@ pub(super) fn line(agent: &Agent) -> String {
 }
 
 /// What is wrong: with what the state says, with the kernel, with what the agent could not do.
-fn problems(agent: &Agent) -> Vec<Problem> {
+pub(super) fn problems(agent: &Agent) -> Vec<Problem> {
     let mut known = agent.state.problems();
     known.extend(agent.kubernetes.iter().flat_map(Kubernetes::problems));
     let mut problems: Vec<Problem> = known.iter().chain(agent.health.problems()).map(shown).collect();

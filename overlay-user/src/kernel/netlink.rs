@@ -5,6 +5,7 @@
 
 pub mod anchor;
 mod cards;
+pub(crate) mod container;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod ethtool;
@@ -13,6 +14,7 @@ pub mod headroom;
 pub mod host_routes;
 pub mod links;
 pub mod routes;
+pub(crate) mod shaping;
 pub mod socket;
 pub mod sysctl;
 pub(crate) mod tc;
@@ -42,7 +44,11 @@ impl Host {
     ///
     /// Needs a tokio runtime.
     pub fn open() -> Result<Self, RtnlError> {
-        Ok(Self { rtnl: Rtnl::open()?, managed: BTreeSet::new(), lost: BTreeSet::new() })
+        Ok(Self::over(Rtnl::open()?))
+    }
+
+    fn over(rtnl: Rtnl) -> Self {
+        Self { rtnl, managed: BTreeSet::new(), lost: BTreeSet::new() }
     }
 }
 

@@ -13,14 +13,17 @@ mod images;
 mod keeper;
 mod lab;
 mod left;
+mod runtime_host;
 mod swarm;
 mod wait;
 
 pub use self::{
     container::{Container, reach, resolve},
     engine::{End, Engine},
-    images::{BUSYBOX, WEB},
-    lab::{DockerLab, LabOptions},
+    images::{BUSYBOX, WEB, image_root},
+    keeper::Keeper,
+    lab::{DockerLab, LabFiles, LabOptions},
     left::Left,
+    runtime_host::RuntimeHost,
     wait::{SOON, until},
 };

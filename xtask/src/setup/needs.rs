@@ -19,8 +19,14 @@ pub(crate) enum Group {
     Lab,
     /// Captures and frames that are not ours.
     Test,
+    /// Container runtimes, and the reference CNI plugins.
+    Cni,
     /// The fuzz targets, whose libFuzzer is C++.
     Decoders,
+    /// The Debian package.
+    Deb,
+    /// Kubernetes nodes, and what runs in their pods.
+    Kubernetes,
     /// Machines with other kernels.
     Vm,
     /// Other loads in those machines, and a look at where their instructions go.
@@ -46,7 +52,25 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Test, "socat", &["socat"]),
     (Group::Test, "tcpdump", &["tcpdump"]),
     (Group::Test, "tshark", &["tshark"]),
+    (Group::Cni, "busybox-static", &["busybox"]),
+    (Group::Cni, "conmon", &["conmon"]),
+    (Group::Cni, "containerd", &["ctr"]),
+    (Group::Cni, "containernetworking-plugins", &["/usr/lib/cni/portmap"]),
+    (Group::Cni, "curl", &["curl"]),
+    (Group::Cni, "iptables", &["iptables"]),
+    (Group::Cni, "nftables", &["nft"]),
+    (Group::Cni, "patchelf", &["patchelf"]),
+    (Group::Cni, "runc", &["runc"]),
     (Group::Decoders, "g++", &["c++"]),
+    (Group::Deb, "dpkg", &["dpkg-deb"]),
+    (Group::Kubernetes, "busybox-static", &["busybox"]),
+    (Group::Kubernetes, "containerd", &["containerd", "ctr"]),
+    (Group::Kubernetes, "containernetworking-plugins", &["/usr/lib/cni/bridge"]),
+    (Group::Kubernetes, "dnsmasq-base", &["dnsmasq"]),
+    (Group::Kubernetes, "iptables", &["iptables"]),
+    (Group::Kubernetes, "nftables", &["nft"]),
+    (Group::Kubernetes, "runc", &["runc"]),
+    (Group::Kubernetes, "systemd", &["systemd-analyze"]),
     (Group::Vm, "bpftool", &["bpftool"]),
     (Group::Vm, "busybox-static", &["busybox"]),
     (Group::Vm, "iptables", &["iptables-restore"]),
