@@ -165,7 +165,13 @@ async fn run_loop(
             _ = stop.1.recv() => return,
             said = source.next() => agent.lock().await.take_said(said).await,
             change = watch.next() => match change {
-                Some(Change::Underlay) => agent.lock().await.underlay_changed().await,
+                Some(Change::Underlay { rerouted }) => {
+                    let mut agent = agent.lock().await;
+                    if rerouted {
+                        agent.host.forget_routes();
+                    }
+                    agent.underlay_changed().await;
+                }
                 Some(Change::LinkGone(ifindex)) => agent.lock().await.link_gone(ifindex).await,
                 Some(Change::Lost) => agent.lock().await.everything_changed().await,
                 None => {

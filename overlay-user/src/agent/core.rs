@@ -266,6 +266,7 @@ impl Agent {
 
     /// Looks at everything again, after messages of changes were lost.
     pub(super) async fn everything_changed(&mut self) {
+        self.host.forget_routes();
         match self.host.links().await {
             Ok(links) => {
                 let gone = self.state.bindings().filter(|(_, ifindex)| !links.contains_key(ifindex));

@@ -8,10 +8,10 @@ use std::{
 use super::audit::Findings;
 use crate::{
     kernel::datapath::{Datapath, DatapathError},
-    tables::{Hook, Tables, plan},
+    tables::{Hook, Tables, Vip, plan},
 };
 
-/// Beyond so many entries the FDB and NEIGH are large.
+/// Beyond so many entries the FDB, NEIGH and the tasks are large.
 const LARGE: usize = 20_000;
 /// Within so much time the large ones are read too.
 const FULL: Duration = Duration::from_secs(55);
@@ -66,12 +66,13 @@ impl<D: Datapath> Reconciler<D> {
     /// Compares the data plane itself with what was installed in it, and repairs it. Tables that are large are read, and
     /// made anew, once in `FULL`.
     pub(super) fn audit(&mut self, desired: impl FnOnce() -> Option<Tables>) -> Result<(), DatapathError> {
-        let large = self.installed.fdb.len() + self.installed.neigh.len() > LARGE;
+        let Tables { fdb, neigh, vips, .. } = &mut self.installed;
+let large = fdb.len() + neigh.len() + vips.values().map(Vip::size).sum::<usize>() > LARGE;
         let small = if large && self.read_at.elapsed() < FULL { self.datapath.read_small()? } else { None };
         let now = seconds();
         self.findings.ran(now);
         let (mut found, unread) = if let Some(small) = small {
-            (small, Some((mem::take(&mut self.installed.fdb), mem::take(&mut self.installed.neigh))))
+            (small, Some((mem::take(fdb), mem::take(neigh), mem::take(vips))))
         } else {
             self.read_at = Instant::now();
             (self.datapath.read()?, None)
@@ -80,8 +81,8 @@ impl<D: Datapath> Reconciler<D> {
         self.findings.altered(&steps, &found);
         // The installed tables were the desired ones, unless a step has failed.
         let knows_repair = unread.is_some() && self.error.is_none();
-        if let Some((fdb, neigh)) = unread {
-            (found.fdb, found.neigh) = (fdb, neigh);
+        if let Some(unread) = unread {
+            (found.fdb, found.neigh, found.vips) = unread;
         }
         self.installed = found;
         if knows_repair {

@@ -34,16 +34,17 @@ struct Answering {
     is_visible: bool,
 }
 
-/// The other nodes by the address that this one sends to.
-fn answering(own: Vteps, cluster: Option<&Cluster>, peers: Option<&[Peer]>) -> BTreeMap<IpAddr, Answering> {
-    let Some(peers) = peers else {
-        let nodes = cluster.into_iter().flat_map(|cluster| cluster.nodes.values());
-        let others = nodes.filter(|node| {
-            node.kind != NodeKind::External && !node.vteps.iter().any(|vtep| own.contains(vtep))
-        });
-        let answering = |node: &Node| Answering { name: node.name.clone(), is_sure: false, is_visible: true };
-        return others.filter_map(|node| Some((own.way_to(&node.vteps)?, answering(node)))).collect();
-    };
+/// The other nodes of a cluster, by the address that this one sends to. Where they are `announced`, a key tells that an
+/// agent has run there.
+fn of_cluster(own: Vteps, cluster: Option<&Cluster>, announced: bool) -> BTreeMap<IpAddr, Answering> {
+    let nodes = cluster.into_iter().flat_map(|cluster| cluster.nodes.values());
+    let others = nodes.filter(|node| node.kind != NodeKind::External && !node.vteps.iter().any(|vtep| own.contains(vtep)));
+    let answering = |node: &Node| Answering { name: node.name.clone(), is_sure: announced && !node.keys.is_empty(), is_visible: true };
+    others.filter_map(|node| Some((own.way_to(&node.vteps)?, answering(node)))).collect()
+}
+
+/// The same of the gossip's peers.
+fn of_peers(own: Vteps, peers: &[Peer]) -> BTreeMap<IpAddr, Answering> {
     let found = peers.iter().filter_map(|peer| {
         let vteps = Vteps::of(peer.record.vteps.iter().copied())?;
         let (is_sure, is_visible) = (peer.record.answers_probes, peer.alive.is_visible());
@@ -54,11 +55,10 @@ fn answering(own: Vteps, cluster: Option<&Cluster>, peers: Option<&[Peer]>) -> B
 
 impl Agent {
     async fn answering(&self, own: Vteps) -> BTreeMap<IpAddr, Answering> {
-        let peers = match &self.gossip {
-            Some(gossip) => Some(gossip.peers().await),
-            None => None,
-        };
-        answering(own, self.state.cluster(), peers.as_deref())
+        match &self.gossip {
+            Some(gossip) => of_peers(own, &gossip.peers().await),
+            None => of_cluster(own, self.state.cluster(), self.kubernetes.is_some()),
+        }
     }
 
     /// Has the ways of an underlay probed, and limits each to what was found to go through.

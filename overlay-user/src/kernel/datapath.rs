@@ -25,8 +25,8 @@ pub trait Datapath {
     /// Reads the installed tables.
     fn read(&mut self) -> Result<Tables, DatapathError>;
 
-    /// Reads the tables but the FDB and NEIGH, which a million endpoints make large; `None` where reading all is as
-    /// cheap.
+    /// Reads the tables but the FDB, NEIGH and the virtual addresses, which grow with the endpoints; `None` where
+    /// reading all is as cheap.
     fn read_small(&mut self) -> Result<Option<Tables>, DatapathError> {
         Ok(None)
     }

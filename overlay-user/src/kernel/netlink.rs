@@ -24,10 +24,10 @@ pub mod wireguard;
 mod xdp;
 
 use crate::{cluster::Vteps, tables::Ifindex};
-use routes::NeighbourKey;
+use routes::{NeighbourKey, Route};
 use rustix::net::{AddressFamily, SocketType};
 use socket::{Rtnl, RtnlError};
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::{BTreeMap, BTreeSet}, net::IpAddr};
 
 /// The network configuration of the agent's own namespace.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ pub struct Host {
     managed: BTreeSet<NeighbourKey>,
     /// Those of them that were found unmanaged.
     lost: BTreeSet<NeighbourKey>,
+    /// The routes to the VTEPs of a large cluster, until routes change.
+    routes: BTreeMap<IpAddr, Route>,
 }
 
 impl Host {
@@ -48,7 +50,7 @@ impl Host {
     }
 
     fn over(rtnl: Rtnl) -> Self {
-        Self { rtnl, managed: BTreeSet::new(), lost: BTreeSet::new() }
+        Self { rtnl, managed: BTreeSet::new(), lost: BTreeSet::new(), routes: BTreeMap::new() }
     }
 }
 

@@ -20,6 +20,13 @@ pub struct Vip {
     pub pools: BTreeMap<PoolKey, Pool>,
 }
 
+impl Vip {
+    /// The number of its tasks, those of all pools included.
+    pub fn size(&self) -> usize {
+        self.tasks.len() + self.pools.values().map(|pool| pool.tasks.len()).sum::<usize>()
+    }
+}
+
 /// The port that a pool serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolKey {

@@ -291,6 +291,20 @@ mod tests {
         Wanted { length, is_sure: true, is_summed: false }
     }
 
+    #[test]
+    fn thousands_of_ways_are_probed_in_turns() {
+        let mut ways = Ways::default();
+        ways.set(&(0..2000).map(|key| (key, sure(1450))).collect());
+        for step in 0..200 {
+            let sent = ways.round(Duration::from_millis(step * 100));
+            assert!(sent.len() <= 2 * AT_ONCE, "{} probes at once", sent.len());
+            for (key, packet) in sent {
+                ways.answered(key, packet);
+            }
+        }
+        assert!(ways.all_found().values().all(|found| found.carries == Some(1450)));
+    }
+
     /// Lets a way be asked for some seconds, where packets up to a length come back, but for every so manieth.
     fn ask(way: &mut Way, from: u64, seconds: u64, carried: u16, lost: usize) -> usize {
         let mut sent = 0;

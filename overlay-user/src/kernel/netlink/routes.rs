@@ -36,6 +36,10 @@ pub(super) const OUR_PROTOCOL: RouteProtocol = RouteProtocol::Other(79);
 /// `gc_thresh1`, as the kernel has it unless somebody sets another.
 const GC_THRESHOLD: usize = 128;
 
+/// Beyond this many VTEPs their routes are cached. Each container that comes or goes has the underlay read again, and
+/// each route is a request of its own.
+const MANY_VTEPS: usize = 512;
+
 /// A neighbour by the device it is on and its address.
 pub(super) type NeighbourKey = (Ifindex, IpAddr);
 
@@ -49,6 +53,7 @@ pub(super) struct Neighbour {
     ours: bool,
 }
 
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
     ifindex: Ifindex,
     via: IpAddr,
@@ -95,6 +100,11 @@ impl Host {
         })
     }
 
+    /// Has the next reading ask the kernel for all routes.
+    pub fn forget_routes(&mut self) {
+        self.routes.clear();
+    }
+
     /// Removes the neighbours that we installed.
     pub async fn release_neighbours(&self) -> Result<(), RtnlError> {
         let ours = self.neighbours().await?;
@@ -112,8 +122,16 @@ impl Host {
     ) -> Result<BTreeMap<IpAddr, NextHop>, RtnlError> {
         let mut next_hops = BTreeMap::new();
         let neighbours = self.neighbours().await?;
+        let mut cached = std::mem::take(&mut self.routes);
+        // The kernel does not announce that a device which goes down loses its IPv4 routes (`fib_disable_ip`).
+        cached.retain(|_, route| links.get(&route.ifindex).is_some_and(|link| link.operational));
         for vtep in remote {
-            let Some(route) = self.route(*vtep, own).await? else { continue };
+            let route = match cached.get(vtep) {
+                Some(route) => Some(*route),
+                None => self.route(*vtep, own).await?,
+            };
+            let Some(route) = route else { continue };
+            self.routes.extend((remote.len() > MANY_VTEPS).then_some((*vtep, route)));
             let Some(link) = links.get(&route.ifindex).filter(|link| link.framing.is_some()) else {
                 continue;
             };

@@ -36,7 +36,9 @@ const GROUPS: [MulticastGroup; 6] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Something that `Host::underlay` reads may have changed. Comes once for a burst.
-    Underlay,
+    Underlay {
+/// Whether routes or addresses are among it.
+rerouted: bool },
     /// The device is gone from this namespace: deleted, or moved to another.
     LinkGone(Ifindex),
     /// Messages were lost: everything may have changed, and devices may be gone.
@@ -49,6 +51,7 @@ pub struct Watch {
     connection: JoinHandle<()>,
     /// When to report the burst that is going on.
     due: Option<Instant>,
+    rerouted: bool,
     /// The last usable MAC address of each neighbour: the kernel also tells of every probe of one.
     macs: HashMap<NeighbourKey, Option<MacAddr>>,
 }
@@ -57,7 +60,7 @@ impl Watch {
     /// Subscribes. Read what you need *after* this, so that no change falls between.
     pub fn start() -> Result<Self, RtnlError> {
         let (messages, connection) = subscribe(&GROUPS, RECEIVE_BUFFER)?;
-        Ok(Self { messages, connection, due: None, macs: HashMap::new() })
+        Ok(Self { messages, connection, due: None, rerouted: false, macs: HashMap::new() })
     }
 
     /// Waits for the next change; `None` when the subscription broke, and a new one must be started.
@@ -70,7 +73,7 @@ impl Watch {
                 biased;
                 () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
                     self.due = None;
-                    return Some(Change::Underlay);
+                    return Some(Change::Underlay { rerouted: std::mem::take(&mut self.rerouted) });
                 }
                 message = self.messages.next() => message?,
             };
@@ -94,8 +97,11 @@ impl Watch {
                 self.macs.remove(&key);
                 true
             })
+        } else if HostRoute::read(&message).is_some() {
+            false
         } else {
-            HostRoute::read(&message).is_none()
+            self.rerouted |= !matches!(message, RouteNetlinkMessage::NewLink(_) | RouteNetlinkMessage::DelLink(_));
+            true
         };
         if matters {
             self.due.get_or_insert_with(|| Instant::now() + DEBOUNCE);

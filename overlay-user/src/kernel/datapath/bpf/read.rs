@@ -44,6 +44,7 @@ impl Maps {
     pub(super) fn read(&self) -> Result<(Tables, Vec<Unreadable>), DatapathError> {
         let mut unreadable = Vec::new();
         let mut tables = self.read_small(&mut unreadable)?;
+        tables.vips = self.read_vips(&mut unreadable)?;
         for (key, neigh) in entries(&self.neigh, "NEIGH")? {
             match neigh_of(key, neigh) {
                 Some((key, mac)) => _ = tables.neigh.insert(key, mac),
@@ -101,7 +102,6 @@ impl Maps {
                 unreadable.push(Unreadable::Vtep(place));
             }
         }
-        tables.vips = self.read_vips(unreadable)?;
         tables.routes = self.read_routes(unreadable)?;
         tables.listeners = self.read_listeners(unreadable)?;
         for (ifindex, port) in entries(&self.ports, "PORTS")? {
