@@ -237,9 +237,18 @@ fn known(before: &str, table: &str) -> BTreeSet<String> {
 fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
     let text = manual::section(&manual::page("docs/config.md"), "## overlay.toml");
     let mut right = BTreeSet::new();
-    for table in
-        ["node", "vxlan", "encryption", "cluster", "cluster.file", "cluster.gossip", "api", "log", "trace"]
-    {
+    for table in [
+        "node",
+        "vxlan",
+        "encryption",
+        "cluster",
+        "cluster.file",
+        "cluster.gossip",
+        "api",
+        "log",
+        "metrics",
+        "trace",
+    ] {
         let before = if table == "node" { "" } else { "[node]\nunderlay = \"eth0\"" };
         let keys = known(before, &format!("[{table}]")).into_iter().map(|key| format!("{table}.{key}"));
         right.extend(keys.filter(|key| !matches!(key.as_str(), "cluster.file" | "cluster.gossip")));
