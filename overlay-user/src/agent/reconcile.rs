@@ -67,7 +67,7 @@ impl<D: Datapath> Reconciler<D> {
     /// made anew, once in `FULL`.
     pub(super) fn audit(&mut self, desired: impl FnOnce() -> Option<Tables>) -> Result<(), DatapathError> {
         let Tables { fdb, neigh, vips, .. } = &mut self.installed;
-let large = fdb.len() + neigh.len() + vips.values().map(Vip::size).sum::<usize>() > LARGE;
+        let large = fdb.len() + neigh.len() + vips.values().map(Vip::size).sum::<usize>() > LARGE;
         let small = if large && self.read_at.elapsed() < FULL { self.datapath.read_small()? } else { None };
         let now = seconds();
         self.findings.ran(now);

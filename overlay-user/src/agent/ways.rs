@@ -38,8 +38,13 @@ struct Answering {
 /// agent has run there.
 fn of_cluster(own: Vteps, cluster: Option<&Cluster>, announced: bool) -> BTreeMap<IpAddr, Answering> {
     let nodes = cluster.into_iter().flat_map(|cluster| cluster.nodes.values());
-    let others = nodes.filter(|node| node.kind != NodeKind::External && !node.vteps.iter().any(|vtep| own.contains(vtep)));
-    let answering = |node: &Node| Answering { name: node.name.clone(), is_sure: announced && !node.keys.is_empty(), is_visible: true };
+    let others = nodes
+        .filter(|node| node.kind != NodeKind::External && !node.vteps.iter().any(|vtep| own.contains(vtep)));
+    let answering = |node: &Node| Answering {
+        name: node.name.clone(),
+        is_sure: announced && !node.keys.is_empty(),
+        is_visible: true,
+    };
     others.filter_map(|node| Some((own.way_to(&node.vteps)?, answering(node)))).collect()
 }
 

@@ -27,7 +27,10 @@ use crate::{cluster::Vteps, tables::Ifindex};
 use routes::{NeighbourKey, Route};
 use rustix::net::{AddressFamily, SocketType};
 use socket::{Rtnl, RtnlError};
-use std::{collections::{BTreeMap, BTreeSet}, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 /// The network configuration of the agent's own namespace.
 #[derive(Debug)]

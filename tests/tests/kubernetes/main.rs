@@ -3,6 +3,7 @@
 //! Run by `cargo xtask test kubernetes [--steps NAMES]`, as root. It has its own harness, because the steps share one
 //! cluster and run in order.
 
+mod agents;
 mod ask;
 mod cluster;
 mod entry;
@@ -70,6 +71,7 @@ const STEPS: &[(&str, Step)] = &[
     ("kube_proxy", Running(entry::kube_proxy)),
     (HOLD, Running(hold)),
     ("uninstall", Running(install::uninstall)),
+    ("ipv6_only", Alone(agents::ipv6_only)),
     ("old_server", Alone(scale::old_server)),
     ("scale", Alone(scale::large)),
 ];

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     ask::Peer,
-    lab::{ANSWER, KUBECONFIG, Lab, SLOW, current, given, list, text},
+    lab::{ANSWER, Lab, SLOW, current, given, list, text},
     objects::{PORT, condition, with},
     start_time::median,
 };
@@ -92,8 +92,6 @@ impl Scale {
     fn first_node(&self) -> Result<String> {
         let host = &self.lab.nodes[0];
         self.node(1, &host.ips[0].to_string(), json!({}))?;
-        let cluster = format!("[cluster]\nengine = 'kubernetes'\nkubernetes.kubeconfig = '{KUBECONFIG}'\n");
-        host.write("/etc/overlay/overlay.toml", &format!("{cluster}[metrics]\nlisten = '127.0.0.1:9641'\n"))?;
         self.start_agent()?;
         let annotations = until("the agent announces its node", SLOW, || {
             let node = self.lab.get(&format!("{NODES}/n1"))?;
@@ -111,7 +109,7 @@ impl Scale {
 
     fn start_agent(&self) -> Result<()> {
         let host = &self.lab.nodes[0];
-        host.start("env", &format!("NODE_NAME=n1 NODE_IP={} overlay agent", host.ips[0]))
+        host.start_agent(host.ips[0])
     }
 
     /// A node in the range for benchmarks (RFC 2544). Packets to it end at the lab's `outside`.

@@ -37,8 +37,9 @@ const GROUPS: [MulticastGroup; 6] = [
 pub enum Change {
     /// Something that `Host::underlay` reads may have changed. Comes once for a burst.
     Underlay {
-/// Whether routes or addresses are among it.
-rerouted: bool },
+        /// Whether routes or addresses are among it.
+        rerouted: bool,
+    },
     /// The device is gone from this namespace: deleted, or moved to another.
     LinkGone(Ifindex),
     /// Messages were lost: everything may have changed, and devices may be gone.
@@ -100,7 +101,8 @@ impl Watch {
         } else if HostRoute::read(&message).is_some() {
             false
         } else {
-            self.rerouted |= !matches!(message, RouteNetlinkMessage::NewLink(_) | RouteNetlinkMessage::DelLink(_));
+            self.rerouted |=
+                !matches!(message, RouteNetlinkMessage::NewLink(_) | RouteNetlinkMessage::DelLink(_));
             true
         };
         if matters {

@@ -87,6 +87,14 @@ impl Node {
         fs::write(self.path(path), text).with_context(|| format!("cannot write {path} on {}", self.name))
     }
 
+    /// Starts an agent outside any pod, as the program `env`.
+    pub(crate) fn start_agent(&self, vtep: IpAddr) -> Result<()> {
+        let cluster =
+            format!("[cluster]\nengine = 'kubernetes'\nkubernetes.kubeconfig = '{}'\n", super::KUBECONFIG);
+        self.write("/etc/overlay/overlay.toml", &format!("{cluster}[metrics]\nlisten = '127.0.0.1:9641'\n"))?;
+        self.start("env", &format!("NODE_NAME={} NODE_IP={vtep} overlay agent", self.name))
+    }
+
     /// Asks the host's agent. `status` exits with 1 when degraded, and still answers.
     pub(crate) fn overlay(&self, command: &str) -> Result<Value> {
         let said = self.sh(&format!("overlay {command} -o json 2>&1 || true"))?;
