@@ -181,7 +181,7 @@ spec:
           resources:
             requests:
               cpu: 50m
-              memory: 128Mi
+              memory: 200Mi
           volumeMounts:
             - {name: config, mountPath: /etc/overlay, readOnly: true}
             - {name: run, mountPath: /run/overlay}

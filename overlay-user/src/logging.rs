@@ -24,7 +24,8 @@ pub(crate) fn init_with<W>(format: LogFormat, writer: W, colours: bool)
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
+    // kube logs each failed request without its cause. The engine reports the same failure in a sentence.
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "info,kube_client::client=off".into());
     let limit = Arc::new(Limit::new(Instant::now));
     let lines = fmt::layer().with_writer(writer);
     let registry = tracing_subscriber::registry().with(filter).with(Limited(Arc::clone(&limit)));

@@ -34,4 +34,4 @@ tolerations:
 resources:
   requests:
     cpu: 50m
-    memory: 128Mi
+    memory: 200Mi

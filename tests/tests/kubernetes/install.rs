@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     cluster::{APPLY, Cluster, ensure_same, snapshot},
-    lab::{Lab, SLOW, text},
+    lab::{Lab, SLOW, list, text},
     objects::{AGENTS, condition, is_ready, pod},
 };
 
@@ -69,6 +69,8 @@ pub(crate) fn installed(cluster: &Cluster<'_>) -> Result<()> {
         let status =
             format!("kubectl -n kube-system exec {} -- overlay status", text(&agent["metadata"]["name"]));
         until("the agent is healthy", SOON, || lab.sh(&status))?;
+        let notes = &node.overlay("status")?["notes"];
+        ensure!(list(notes).is_empty(), "{notes}");
         // BPF, PERFMON, NET_ADMIN and NET_BIND_SERVICE, under a seccomp filter.
         let process = node.sh(&format!("cat /proc/{}/status", lab.process(&agent)?.1))?;
         ensure!(

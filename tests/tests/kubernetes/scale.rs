@@ -56,11 +56,12 @@ impl Scale {
         let Self { lab, step, nodes, .. } = self;
         figure(step, "Kubernetes", text(&lab.get("/version")?["gitVersion"]));
         let annotations = self.first_node()?;
-        println!("{step}: making {nodes} nodes, {nodes} services and {} pod addresses", nodes * PODS);
+        println!("{step}: making {nodes} nodes");
         let numbers: Vec<u32> = (1..=*nodes).collect();
         map_parallel(&numbers[1..], 8, |number| self.made_up(*number, &annotations))
             .into_iter()
             .collect::<Result<()>>()?;
+        println!("{step}: making {nodes} services with {} pod addresses", nodes * PODS);
         map_parallel(&numbers, 8, |number| self.service(*number)).into_iter().collect::<Result<()>>()?;
 
         let start = Instant::now();
@@ -85,6 +86,7 @@ impl Scale {
         self.made_up(nodes + 1, &annotations)?;
         until("the new node is in the kernel", SLOW, || self.has_vteps(*nodes))?;
         figure(step, "a new node, until `dump vteps` shows it", format!("{:.1?}", start.elapsed()));
+        self.idle()?;
         self.memory()
     }
 
@@ -175,7 +177,9 @@ impl Scale {
     fn change_slices(&self) -> Result<()> {
         let host = &self.lab.nodes[0];
         host.sh("ip netns add pod")?;
+        let start = Instant::now();
         let added = host.overlay("endpoint add --network pods --netns /run/netns/pod")?;
+        figure(self.step, "attaching a pod", format!("{:.1?}", start.elapsed()));
         let ip = text(&added["ips"][0]).split('/').next().context("no address")?;
         host.script(r#"nsenter --net=/run/netns/pod "$1" &> /dev/null &"#, &[ANSWER])?;
         let client = Peer::from(host);
@@ -196,6 +200,23 @@ impl Scale {
             times.push(start.elapsed());
         }
         median(self.step, "a changed EndpointSlice, until its pod answers", times);
+        Ok(())
+    }
+
+    /// The CPU time that the agent takes while nothing changes.
+    fn idle(&self) -> Result<()> {
+        // utime and stime, in hundredths of a second (proc_pid_stat(5)).
+        let ticks = || -> Result<u64> {
+            let times = self.lab.sh("cut -d ' ' -f 14,15 /proc/$(cat /run/env.pid)/stat")?;
+            times.split_whitespace().map(|time| Ok(time.parse::<u64>()?)).sum()
+        };
+        let before = ticks()?;
+        thread::sleep(Duration::from_secs(10));
+        figure(
+            self.step,
+            "the agent's CPU time in 10 idle seconds",
+            format!("{} ms", (ticks()? - before) * 10),
+        );
         Ok(())
     }
 

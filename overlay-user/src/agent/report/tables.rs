@@ -1,6 +1,6 @@
 //! The tables as the kernel holds them.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_common::{MacAddr, Vni};
 
@@ -59,20 +59,26 @@ fn neigh(agent: &Agent, tables: &Tables) -> Vec<NeighRow> {
 }
 
 fn vteps(agent: &Agent, tables: &Tables) -> Vec<VtepRow> {
+    // Indexed first: a search for each row would hold up the agent of a large cluster for seconds.
+    let nodes = agent.state.cluster().into_iter().flat_map(|cluster| cluster.nodes.values().rev());
+    let names: BTreeMap<_, _> =
+        nodes.flat_map(|node| node.vteps.iter().map(|vtep| (vtep, &node.name))).collect();
+    let mut networks: BTreeMap<IpAddr, Vec<String>> = BTreeMap::new();
+    for (vni, member) in &tables.members {
+        networks
+            .entry(*member)
+            .or_default()
+            .push(network_name(agent, *vni).unwrap_or_else(|| vni.to_string()));
+    }
     let rows = tables.vteps.iter();
     rows.map(|(addr, vtep)| VtepRow {
         vtep: addr.to_string(),
-        node: node_name(agent, *addr),
+        node: names.get(addr).copied().cloned(),
         next_hop: vtep.next_hop.as_ref().map(|hop| hop.via.to_string()),
         mac: vtep.next_hop.as_ref().and_then(|hop| hop.mac).map(|mac| mac.to_string()),
         mtu: vtep.next_hop.as_ref().map(|hop| hop.inner_mtu),
         device: vtep.next_hop.as_ref().map(|hop| name_of(hop.ifindex)),
-        networks: tables
-            .members
-            .iter()
-            .filter(|(_, member)| member == addr)
-            .map(|(vni, _)| network_name(agent, *vni).unwrap_or_else(|| vni.to_string()))
-            .collect(),
+        networks: networks.remove(addr).unwrap_or_default(),
     })
     .collect()
 }
@@ -101,8 +107,4 @@ fn flood(agent: &Agent, tables: &Tables) -> Vec<FloodRow> {
         FloodRow { network, vni: vni.get(), group, to: to.into(), vtep, ifname }
     })
     .collect()
-}
-
-fn node_name(agent: &Agent, vtep: IpAddr) -> Option<String> {
-    agent.state.cluster()?.nodes.values().find(|node| node.vteps.contains(vtep)).map(|node| node.name.clone())
 }

@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use netlink_packet_route::link::LinkLayerType;
 
-use super::links::{Address, Link};
+use super::{
+    links::{Address, Link},
+    veth::is_ours,
+};
 use crate::tables::{Ifindex, event::Framing};
 
 /// Virtual devices that stand for cards.
@@ -49,7 +52,10 @@ pub(super) fn cards(
             kind => kind == underlay.kind.as_deref() || kind.is_some_and(|kind| OVER_CARDS.contains(&kind)),
         };
         let has_address = || addresses.iter().any(|own| own.ifindex == link.ifindex && own.primary);
-        link.up && is_kind && link.controller.is_none() && has_address()
+        // The host's interface in one of our networks. A peer's index may be of another namespace, so both ends must agree.
+        let peer = link.peer.and_then(|peer| links.get(&peer));
+        let is_inside = peer.is_some_and(|peer| is_ours(peer) && peer.peer == Some(link.ifindex));
+        link.up && is_kind && !is_inside && link.controller.is_none() && has_address()
     };
     let cards = links.values().filter(|link| link.ifindex == underlay.ifindex || is_card(link));
     cards.filter_map(|link| Some((link.ifindex, link.framing?))).collect()

@@ -146,6 +146,14 @@ pub async fn create(host: &Host, fds: &NamespaceFds, spec: &VethSpec) -> Result<
     result
 }
 
+/// Whether a device is the host's end of one of our pairs.
+pub(super) fn is_ours(link: &Link) -> bool {
+    let digits = link.name.strip_prefix(HOST_PREFIX).unwrap_or_default();
+    digits.len() == DIGITS_IN_NAME
+        && digits.bytes().all(|digit| DIGITS.contains(&digit))
+        && link.peer.is_some()
+}
+
 impl Host {
     /// Deletes a veth pair by its end on the host. It is no error if there is none.
     pub async fn delete_veth(&self, host_ifindex: Ifindex) -> Result<(), VethError> {
@@ -164,13 +172,7 @@ impl Host {
     /// The veth devices on this host whose names are of our form.
     pub async fn our_veths(&self) -> Result<Vec<Link>, RtnlError> {
         let links = self.links().await?;
-        let ours = |link: &Link| {
-            let digits = link.name.strip_prefix(HOST_PREFIX).unwrap_or_default();
-            digits.len() == DIGITS_IN_NAME
-                && digits.bytes().all(|digit| DIGITS.contains(&digit))
-                && link.peer.is_some()
-        };
-        Ok(links.into_values().filter(ours).collect())
+        Ok(links.into_values().filter(is_ours).collect())
     }
 
     /// Sets the MTU of the host's end of a veth pair.

@@ -31,7 +31,8 @@ impl Lab {
              --tls-cert-file=/run/api.crt --tls-private-key-file=/run/api.key --token-auth-file=/run/tokens \
              --service-account-key-file=/run/api.crt --service-account-signing-key-file=/run/api.key \
              --service-account-issuer=https://kubernetes.default.svc --authorization-mode=Node,RBAC \
-             --kubelet-preferred-address-types=InternalIP --allow-privileged=false",
+             --kubelet-preferred-address-types=InternalIP --allow-privileged=false \
+             --enable-priority-and-fairness=false",
             self.nodes[0].ips[0]
         );
         self.nodes[0].start(&self.servers.join("kube-apiserver").to_string_lossy(), &flags)?;

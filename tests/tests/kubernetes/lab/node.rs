@@ -57,6 +57,8 @@ impl Node {
         // The user's own kubeconfig and proxy stay out of the lab.
         command.env_clear().env("PATH", format!("{}:{path}", current()?.display()));
         command.env("HOME", "/run").env("TZ", "UTC").env("KUBECONFIG", super::KUBECONFIG);
+        // Fewer garbage collections in the servers leave more CPU for the test.
+        command.env("GOGC", "400");
         command.args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "bash", "-c", script, &self.name]);
         run(command.args(arguments))
     }
