@@ -70,13 +70,13 @@ fn metrics_and_probes_follow_the_node() {
         assert!(!pod.ping([10, 1, 255, 254].into()));
     });
     grows("overlay_services", &|| {
-        _ = host.ask(&["service", "add", "www", "--network", "blue", "--label", "www"]).expect("a service")
+        host.ask(&["service", "add", "www", "--network", "blue", "--label", "www"]).expect("a service");
     });
     grows(r#"overlay_repairs_total{kind="filter"}"#, &|| {
         host.netns.run(&["nft", "delete", "table", "inet", "overlay"]).expect("deleted");
     });
     grows(r#"overlay_problems{code="not_forwarding"}"#, &|| {
-        host.netns.sysctl("net/ipv4/ip_forward", "0").expect("set")
+        host.netns.sysctl("net/ipv4/ip_forward", "0").expect("set");
     });
     let (status, why) = get(host, "/readyz");
     assert!(status == 503 && why.contains("ip_forward"), "{why}");
@@ -103,7 +103,7 @@ fn metrics_and_probes_follow_the_node() {
 
     grows("overlay_ready", &|| host.netns.sysctl("net/ipv4/ip_forward", "1").expect("set"));
     grows(r#"overlay_nodes{state="dead"}"#, &|| {
-        _ = site.host(1).netns.ip("link set eth0 down").expect("down")
+        site.host(1).netns.ip("link set eth0 down").expect("down");
     });
     assert_eq!(get(host, "/readyz").0, 200, "a dead peer is not this node's fault");
 }
