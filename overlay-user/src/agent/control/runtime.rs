@@ -58,6 +58,8 @@ impl Handle {
         let mut agent = self.0.lock().await;
         // A container may restart under its ID: its queued detachment must not hit the new endpoint.
         agent.drain(&self.1.queue).await;
+        // An endpoint of this name may just have been deleted, as after a crash. It must not look free.
+        agent.follow().await;
         agent.check_unattached(&add)?;
         if is_declared {
             agent.choose_declared(&mut add)?;
@@ -65,7 +67,7 @@ impl Handle {
         drop(agent);
         let added = self.endpoint_add(add, namespace).await;
         if added.is_err() {
-            // The engine has deleted the endpoint. The runtime's next try must not find it still listed.
+            // The engine has deleted the endpoint; it must not be listed after the answer.
             self.follow().await?;
         }
         added
