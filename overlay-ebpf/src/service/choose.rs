@@ -66,18 +66,18 @@ pub(super) fn pick(vni: u32, to: u32, is_guest: bool, work: &mut Work) -> Result
 /// Keeps a client with the task that it had within the last `seconds`. The agent deletes the entries of tasks that go.
 #[inline(always)]
 fn stay(seconds: u32, work: &mut Work) {
-    let Work { key, other: client, back: before, task, .. } = work;
+    let Work { key, other: client, back: kept, task, .. } = work;
     let now = (maps::now() / 1_000_000_000) as u32;
     copy(client, key);
     (client.own_port, client.view) = ([0; 2], key.view | FlowKey::AFFINITY);
-    if maps::recent(client, before) && now.saturating_sub(before.used) <= seconds {
-        copy(&mut task.ip, &before.peer);
-        copy(&mut task.mac, &before.mac);
-        task.port = before.peer_port;
+    if !maps::recent(client, kept) || now.saturating_sub(kept.used) > seconds {
+        kept.assign(&task.ip, &task.mac, [[0; 2], task.port], 0);
     }
-    before.assign(&task.ip, &task.mac, [[0; 2], task.port], 0);
-    before.used = now;
-    maps::remember(client, before);
+    kept.used = now;
+    maps::remember(client, kept);
+    copy(&mut task.ip, &kept.peer);
+    copy(&mut task.mac, &kept.mac);
+    task.port = kept.peer_port;
 }
 
 /// Gives a flow to the task that was picked, of a virtual address in the network of a VNI.
