@@ -104,6 +104,12 @@ pub fn host_ifname(id: &EndpointId) -> String {
     name
 }
 
+/// Whether a name has the form that `host_ifname` gives.
+pub(super) fn is_host_ifname(name: &str) -> bool {
+    let digits = name.strip_prefix(HOST_PREFIX).unwrap_or_default();
+    digits.len() == DIGITS_IN_NAME && digits.bytes().all(|digit| DIGITS.contains(&digit))
+}
+
 /// Makes a veth pair with one end in the container, and sets both ends up.
 ///
 /// Returns when both ends can send. On an error nothing is left behind; dropped halfway, it leaves the pair.

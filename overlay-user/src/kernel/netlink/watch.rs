@@ -4,11 +4,12 @@ use super::{
     host_routes::HostRoute,
     routes::{NeighbourKey, neighbour_of},
     socket::{Messages, RtnlError, subscribe},
+    veth,
 };
 use crate::tables::Ifindex;
 use futures_util::StreamExt as _;
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage, link::LinkAttribute};
 use overlay_common::MacAddr;
 use rtnetlink::MulticastGroup;
 use std::{collections::HashMap, time::Duration};
@@ -90,6 +91,15 @@ impl Watch {
             return Some(Change::Lost);
         }
         let NetlinkPayload::InnerMessage(message) = message.payload else { return None };
+        // A container's pair is no part of the underlay. Reading that anew would hold up the container's start.
+        if let RouteNetlinkMessage::NewLink(link) = &message
+            && link
+                .attributes
+                .iter()
+                .any(|one| matches!(one, LinkAttribute::IfName(name) if veth::is_host_ifname(name)))
+        {
+            return None;
+        }
         let matters = if let RouteNetlinkMessage::NewNeighbour(neighbour) = &message {
             neighbour_of(neighbour)
                 .is_some_and(|(key, neighbour)| self.macs.insert(key, neighbour.mac) != Some(neighbour.mac))
