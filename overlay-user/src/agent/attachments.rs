@@ -52,6 +52,22 @@ impl Agent {
         }
     }
 
+    /// Names a container that the `bandwidth` plugin has given its qdiscs: the programs forward past them.
+    pub(super) async fn note_bypassed_limits(&mut self) {
+        let mut shaped = Vec::new();
+        if self.attachments().next().is_some() {
+            shaped = self.host.with_qdisc(&["tbf", "ingress"]).await.unwrap_or_default();
+        }
+        let is_shaped =
+            |id: &&EndpointId| self.state.bound(id).is_some_and(|device| shaped.contains(&device));
+        let Some(id) = self.attachments().map(|(id, _)| id).find(is_shaped) else {
+            return self.health.clear("limit_bypassed");
+        };
+        let message = format!("the limits of the `bandwidth` plugin have no effect on endpoint {id}");
+        let fix = "take that plugin out of the CNI configuration, and give its capability to overlay-cni";
+        self.health.report("limit_bypassed", message, fix);
+    }
+
     /// Refuses a second endpoint for one attachment.
     pub(super) fn check_unattached(&self, add: &EndpointAdd) -> Answer<()> {
         match self.attachments().find(|(_, attachment)| add.attachment.as_ref() == Some(attachment)) {

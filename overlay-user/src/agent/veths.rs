@@ -21,6 +21,7 @@ impl Agent {
             tracing::warn!(%error, "cannot list the neighbours");
         }
         self.note_neighbours();
+        self.note_bypassed_limits().await;
     }
 
     /// Notes the neighbours that another took from the kernel's care.

@@ -37,7 +37,7 @@ pub(super) fn install(dir: &Path, run_dir: &Path, allow_other: bool) -> Result<S
             "type": CNI_NAME,
             "network": NETWORK,
             "runDir": run_dir.to_str().context("--run-dir is not UTF-8; give another directory")?,
-            "capabilities": { "portMappings": true },
+            "capabilities": { "portMappings": true, "bandwidth": true },
         }],
     });
     files::replace(&path, format!("{list:#}\n").as_bytes()).with_context(|| {

@@ -8,7 +8,10 @@ use std::{
 };
 
 use overlay_lab::{Netns, figure};
-use overlay_tests::fleet::{millis, percentile};
+use overlay_tests::{
+    fleet::{millis, percentile},
+    support::wait_for,
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -16,6 +19,8 @@ use crate::{
     site::{SOON, Site, assert_reaches, devices},
 };
 
+/// Time for an audit, and to spare.
+const AUDITED: Duration = Duration::from_secs(20);
 /// What one transfer carries.
 const BYTES: u64 = 2_000_000;
 
@@ -78,13 +83,17 @@ fn bandwidth_limits_hold_in_both_directions() {
     let limits = json!({ "bandwidth": {
         "ingressRate": 20_000_000, "ingressBurst": 400_000, "egressRate": 10_000_000, "egressBurst": 400_000,
     } });
+    let warns =
+        || site.host(0).status().expect("an answer")["problems"].to_string().contains("limit_bypassed");
     for (by, own) in [("bandwidth alone", Value::Null), ("overlay-cni", limits.clone())] {
         let (pod, call) = site.pod(0, "a");
         let (empty, is_limited) = (devices(&pod), !own.is_null());
         let call = call.with("cniVersion", "1.0.0").with("runtimeConfig", own);
         let chained =
             call.to("bandwidth").with("runtimeConfig", limits.clone()).with("prevResult", call.add());
+        wait_for("no warning", AUDITED, || !warns());
         let result = chained.add();
+        wait_for("the warning", AUDITED, warns);
         for (name, peer, address) in &peers {
             assert_reaches(peer, ip(&result, 0));
             let (_, received) = transfer(peer, &pod, (ip(&result, 0), 80)).expect("received");

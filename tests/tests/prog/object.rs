@@ -94,7 +94,8 @@ fn translated(hook: Hook) -> String {
 /// frames by themselves (`bpf_unclone_prologue`): it begins with a look at `cloned` then.
 fn has_its_own_copy(hook: Hook) -> bool {
     let dump = translated(hook);
-    let at = |place| dump.lines().find_map(|line| line.trim_start().strip_prefix(place)).expect("an instruction");
+    let at =
+        |place| dump.lines().find_map(|line| line.trim_start().strip_prefix(place)).expect("an instruction");
     // Some kernels put a move that does nothing before all else.
     let first = if at("0: ") == "(bf) r13 = r13" { at("1: ") } else { at("0: ") };
     first.starts_with("(71) r6 = *(u8 *)(r1 +")

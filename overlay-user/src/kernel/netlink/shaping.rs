@@ -16,11 +16,13 @@ use netlink_packet_route::{
 use rustix::io::Errno;
 
 use super::{
+    Host,
     container::Container,
     links::Link,
     socket::{RtnlError, Verb},
     veth::{link_up, no_link_local},
 };
+use crate::tables::Ifindex;
 
 // From linux/pkt_sched.h; the crate does not know tbf.
 const TCA_TBF_PARMS: u16 = 1;
@@ -42,6 +44,20 @@ pub(crate) struct Limit {
     pub(crate) rate: u64,
     /// Bytes that may pass at once.
     pub(crate) burst: u64,
+}
+
+impl Host {
+    /// The devices that have a qdisc of one of these kinds.
+    pub(crate) async fn with_qdisc(&self, kinds: &[&str]) -> Result<Vec<Ifindex>, RtnlError> {
+        let is_wanted =
+            |one: &TcAttribute| matches!(one, TcAttribute::Kind(kind) if kinds.contains(&kind.as_str()));
+        let device = |answer: &RouteNetlinkMessage| {
+            let RouteNetlinkMessage::NewQueueDiscipline(qdisc) = answer else { return None };
+            qdisc.attributes.iter().any(is_wanted).then_some(Ifindex(qdisc.header.index.cast_unsigned()))
+        };
+        let all = RouteNetlinkMessage::GetQueueDiscipline(TcMessage::default());
+        Ok(self.rtnl.request(all, Verb::Dump).await?.iter().filter_map(device).collect())
+    }
 }
 
 impl Container {
@@ -75,12 +91,7 @@ impl Container {
     /// Whether a device of this name is there and has a token bucket.
     pub(crate) async fn is_limited(&self, name: &str) -> Result<bool, RtnlError> {
         let Some(link) = self.link(name).await? else { return Ok(false) };
-        let all = RouteNetlinkMessage::GetQueueDiscipline(TcMessage::default());
-        Ok(self.0.rtnl.request(all, Verb::Dump).await?.iter().any(|answer| {
-            matches!(answer, RouteNetlinkMessage::NewQueueDiscipline(qdisc)
-                if qdisc.header.index == link.ifindex.0.cast_signed()
-                    && qdisc.attributes.contains(&TcAttribute::Kind("tbf".into())))
-        }))
+        Ok(self.0.with_qdisc(&["tbf"]).await?.contains(&link.ifindex))
     }
 
     async fn create(&self, message: RouteNetlinkMessage) -> Result<(), RtnlError> {
