@@ -154,10 +154,7 @@ pub async fn create(host: &Host, fds: &NamespaceFds, spec: &VethSpec) -> Result<
 
 /// Whether a device is the host's end of one of our pairs.
 pub(super) fn is_ours(link: &Link) -> bool {
-    let digits = link.name.strip_prefix(HOST_PREFIX).unwrap_or_default();
-    digits.len() == DIGITS_IN_NAME
-        && digits.bytes().all(|digit| DIGITS.contains(&digit))
-        && link.peer.is_some()
+    is_host_ifname(&link.name) && link.peer.is_some()
 }
 
 impl Host {
