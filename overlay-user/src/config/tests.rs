@@ -244,6 +244,7 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
         "cluster",
         "cluster.file",
         "cluster.gossip",
+        "cluster.kubernetes",
         "api",
         "log",
         "metrics",
@@ -251,7 +252,11 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
     ] {
         let before = if table == "node" { "" } else { "[node]\nunderlay = \"eth0\"" };
         let keys = known(before, &format!("[{table}]")).into_iter().map(|key| format!("{table}.{key}"));
-        right.extend(keys.filter(|key| !matches!(key.as_str(), "cluster.file" | "cluster.gossip")));
+        right.extend(
+            keys.filter(|key| {
+                !matches!(key.as_str(), "cluster.file" | "cluster.gossip" | "cluster.kubernetes")
+            }),
+        );
     }
     assert_eq!(described(&text), right);
     let example = examples(&text)[0];
