@@ -1,5 +1,7 @@
 //! `cargo xtask bench`
 
+use std::process::Command;
+
 use anyhow::{Context as _, Result, bail};
 
 use crate::{
@@ -67,6 +69,19 @@ impl Bench {
         }
     }
 
+    /// Its program. Those that measure traffic need no optimised build of their own: their work is done by the kernel and
+    /// by `overlay-lab`, which is always optimised.
+    fn command(self) -> Result<Command> {
+        if matches!(self, Self::Paths | Self::Storm) {
+            let mut command = Command::new(build::bench_program(self.name())?);
+            command.current_dir(project::root()).env("PATH", project::search_path());
+            return Ok(command);
+        }
+        let mut command = project::cargo(&["run", "--quiet", "--profile", "bench"]);
+        command.args(["--package", "overlay-benches", "--bin", self.name(), "--"]);
+        Ok(command)
+    }
+
     /// Whether Docker's plugin is measured.
     fn with_plugin(self, words: &[String]) -> bool {
         match self {
@@ -100,16 +115,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let (bench, words) = Bench::read(&options.words);
     setup::ensure(bench.needs())?;
     build::overlay(true)?;
-    let package = ["--package", "overlay-benches", "--bin", bench.name()];
-    let mut command =
-        project::cargo(&[&["run", "--quiet", "--profile", "bench"][..], &package, &["--"]].concat());
+    let mut command = bench.command()?;
     command.args(words).env("OVERLAY_BIN", project::overlay(true));
     if bench.with_plugin(words) {
         command.env("OVERLAY_PLUGIN_DIR", docker::plugin(true)?);
     }
-    // Ctrl-C is for the benchmark: it takes down what it made, while cargo and this wait.
+    // Ctrl-C is for the benchmark: it takes down what it made, while this waits.
     crate::interrupt::catch()?;
-    let status = command.status().context("cannot start cargo")?;
+    let status = command.status().context("cannot start the benchmark")?;
     crate::interrupt::check()?;
     if !status.success() {
         bail!("the benchmark failed: see above");
