@@ -216,7 +216,9 @@ impl Host {
             }
             if start.elapsed() > patient(START_LIMIT) {
                 let log = self.log_tail();
-                return Err(error.context(format!("the agent of {} does not answer:\n{log}", self.name)));
+                let late =
+                    format!("the agent of {} did not answer within {:?}", self.name, patient(START_LIMIT));
+                return Err(error.context(format!("{late}:\n{log}")));
             }
             thread::sleep(POLL);
         }

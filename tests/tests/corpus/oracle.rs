@@ -67,7 +67,14 @@ impl Oracle {
 
     /// Asks the kernel for a case.
     pub(crate) fn run(&mut self, case: &Case) -> Result<Ended> {
-        let delivered = self.delivered(&case.frame, case.family)?;
+        let mut delivered = self.delivered(&case.frame, case.family)?;
+        if let Some(frame) = with_udp_length(&case.frame).filter(|_| delivered.is_empty()) {
+            println!(
+                "{}: this kernel drops it, and is asked again with the UDP length written out",
+                case.name
+            );
+            delivered = self.delivered(&frame, case.family)?;
+        }
         let delivered: Vec<Vec<u8>> = delivered.into_iter().map(|frame| filled(case.family, frame)).collect();
         let ours = match &case.golden {
             Golden::Delivered(inner) | Golden::Anchored { inner, .. } => vec![inner.clone()],
@@ -103,6 +110,14 @@ impl Oracle {
             }
         }
     }
+}
+
+/// The same datagram over IPv6 with its length, where it says 0 for the rest of the packet (RFC 2675 section 4). Older
+/// kernels take that, as our programs do. Newer ones drop it.
+fn with_udp_length(frame: &[u8]) -> Option<Vec<u8>> {
+    let is_udp_over_v6 = frame.get(12..14)? == [0x86, 0xdd] && *frame.get(20)? == 17;
+    (is_udp_over_v6 && frame.get(58..60)? == [0, 0])
+        .then(|| [&frame[..58], &frame[18..20], &frame[60..]].concat())
 }
 
 fn describe(delivered: &[Vec<u8>]) -> String {

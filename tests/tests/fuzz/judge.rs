@@ -54,7 +54,7 @@ pub(crate) struct Tally {
     pub(crate) rows: Vec<u64>,
     /// Frames of each row of the differences of bytes.
     pub(crate) bytes: Vec<u64>,
-    /// Frames whose outer UDP checksum was wrong, and others with options that the kernel did not bear.
+    /// Frames whose outer UDP checksum was wrong, and others with options or a UDP length that the kernel did not bear.
     pub(crate) unsummed: u64,
     pub(crate) unread: u64,
     /// What `from_underlay` dropped, by reason.

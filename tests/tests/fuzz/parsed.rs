@@ -155,11 +155,15 @@ impl Mended {
         let ip = network(frame)?;
         let between = Between::read(frame, ip)?;
         let unsummed = udp_sum_is_wrong(frame, ip, between.udp).unwrap_or_default();
-        if !unsummed && between.unread.is_empty() {
+        let length = implied_length(frame, ip, between.udp);
+        if !unsummed && between.unread.is_empty() && length.is_none() {
             return None;
         }
         let mut this = Self { frame: frame.to_vec(), unsummed };
-        if unsummed {
+        if let Some(length) = length {
+            this.frame[between.udp + 4..between.udp + 6].copy_from_slice(&length.to_be_bytes());
+        }
+        if unsummed || length.is_some() {
             this.frame[between.udp + 6..between.udp + 8].fill(0);
         }
         for (at, length) in between.unread {
@@ -167,6 +171,13 @@ impl Mended {
         }
         Some(this)
     }
+}
+
+/// The length that a UDP length of 0 stands for over IPv6 (RFC 2675 section 4). Newer kernels drop such a datagram.
+fn implied_length(frame: &[u8], ip: usize, udp: usize) -> Option<u16> {
+    let is_implied = u16_at(frame, ip - 2)? == 0x86dd && frame.get(udp..udp + UDP)?[4..6] == [0, 0];
+    let rest = (ip + 40 + usize::from(u16_at(frame, ip + 4)?)).checked_sub(udp)?;
+    is_implied.then_some(rest as u16)
 }
 
 /// Makes options such as are skipped by who does not know them (RFC 8200 section 4.2, RFC 4727).

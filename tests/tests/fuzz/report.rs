@@ -74,7 +74,7 @@ pub(crate) fn lines(outcome: &Outcome) -> Vec<String> {
     let unread = "the kernel drops it: programs do not look at options, which no VTEP sends";
     for (name, [over_v4, over_v6], why) in [
         ("outer UDP checksum wrong", counts(|tally| tally.unsummed), unsummed),
-        ("outer options refused", counts(|tally| tally.unread), unread),
+        ("outer options, UDP length 0", counts(|tally| tally.unread), unread),
     ] {
         rows.push(text(&[name, &over_v4, &over_v6, why]));
     }
