@@ -3,7 +3,7 @@
 use std::{fs::OpenOptions, io::Write as _, time::Duration};
 
 use overlay_lab::Host;
-use overlay_tests::support::{BLUE, addresses, container, hosts, start, v4, wait_for};
+use overlay_tests::support::{BLUE, addresses, container, hosts, v4, wait_for, wait_healthy};
 use serde_json::Value;
 
 /// How often something is asked that the log tells of.
@@ -12,6 +12,8 @@ const ASKED: usize = 30;
 const TOLD: usize = 10;
 /// A window of the limit, and as long again until what was left out is told.
 const LIMIT: Duration = Duration::from_secs(25);
+/// Some kernels take a minute to verify programs with a trace.
+const VERIFIED: Duration = Duration::from_mins(4);
 
 /// Adds to the host's overlay.toml.
 fn configure(host: &Host, more: &str) {
@@ -54,7 +56,11 @@ fn the_trace_tells_of_every_frame() {
     for (name, number) in [("a", 1), ("b", 2)] {
         lab.declare_container(0, BLUE, name, &addresses(number)).expect("declared");
     }
-    start(&mut lab);
+    lab.write_cluster().expect("cluster.toml");
+    lab.hosts[0].spawn_agent().expect("started");
+    wait_for("the agent", VERIFIED, || lab.hosts[0].status().is_ok());
+    lab.bind_all().expect("bound");
+    wait_healthy(&lab, LIMIT);
     let to = v4(2).to_string();
     let count = ASKED.to_string();
     container(&lab, "a").netns.run(&["ping", "-n", "-q", "-i", "0.01", "-c", &count, &to]).expect("reached");
