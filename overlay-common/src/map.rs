@@ -167,7 +167,8 @@ map_type! {
         prefixes: [Prefix; PORT_PREFIXES],
         /// The slice of its network.
         pub slice: Slice,
-        pad: [u8; 4],
+        /// Of the host's own port: the interface index of its other end, host order; else 0.
+        pub host_end: u32,
     } size 336, align 8
 }
 
@@ -189,7 +190,7 @@ impl Port {
             macs: [MacAddr::ZERO; PORT_MACS],
             prefixes: [Prefix::EMPTY; PORT_PREFIXES],
             slice: Slice::NONE,
-            pad: [0; 4],
+            host_end: 0,
         };
         port.macs.get_mut(..macs.len())?.copy_from_slice(macs);
         port.prefixes.get_mut(..prefixes.len())?.copy_from_slice(prefixes);

@@ -301,6 +301,8 @@ pub struct Port {
     pub guests: bool,
     /// Whether it is this host's, by which the network's containers get out.
     pub way_out: bool,
+    /// Its other end, where that is this host's interface.
+    pub host_end: Option<Ifindex>,
 }
 
 /// A program at a device.

@@ -16,7 +16,7 @@ use crate::{
     gossip::Gossip,
     kernel::{
         netlink::{
-            Host,
+            Host, device_index,
             veth::{self, Created, HOST_PREFIX, Pair, VethSpec},
         },
         netns::{NamespaceFds, OWN},
@@ -227,6 +227,9 @@ impl Agent {
     /// Installs the port of a new veth.
     fn install(&mut self, id: &EndpointId, pair: Pair, created: Created, binding: Binding) -> Answer<()> {
         let behind = if binding.is_host() { Behind::Host } else { behind(Some(pair)) };
+        if binding.is_host() {
+            self.state.set_host_end(created.host_ifindex, device_index(&binding.ifname));
+        }
         self.bindings.insert(id.clone(), binding).map_err(|error| {
             Refusal::failed(format!("cannot keep the endpoint in the state directory: {error}"))
         })?;

@@ -42,17 +42,13 @@ impl Agent {
     pub(super) async fn restore(&mut self) -> Result<(), RtnlError> {
         let links = self.host.links().await?;
         let there = |name: &str| links.values().find(|link| link.name == name);
-        let port_up = |id: EndpointId, link: &Link, is_host: bool| {
-            let behind = if is_host { Behind::Host } else { behind(link.pair()) };
-            Event::PortUp { id, ifindex: link.ifindex, behind }
-        };
         let found = |(id, binding): (&EndpointId, &Binding)| {
             (id.clone(), there(&binding.host_ifname), binding.is_host())
         };
         let known: Vec<_> = self.bindings.iter().map(found).collect();
         for (id, link, is_host) in known {
             if let Some(link) = link {
-                self.state.apply(port_up(id, link, is_host));
+                self.take_up(id, link, is_host);
             } else {
                 tracing::warn!(endpoint = %id, "its container ended while no agent ran");
                 self.bindings.remove(&id);
@@ -67,9 +63,15 @@ impl Agent {
             let is_host = link
                 .peer
                 .is_some_and(|peer| links.get(&peer).is_some_and(|end| end.peer == Some(link.ifindex)));
-            self.state.apply(port_up(id, link, is_host));
+            self.take_up(id, link, is_host);
         }
         Ok(())
+    }
+
+    fn take_up(&mut self, id: EndpointId, link: &Link, is_host: bool) {
+        let behind = if is_host { Behind::Host } else { behind(link.pair()) };
+        self.state.set_host_end(link.ifindex, link.peer.filter(|_| is_host));
+        self.state.apply(Event::PortUp { id, ifindex: link.ifindex, behind });
     }
 
     /// Removes the veths of endpoints that the cluster does not give this node any more.

@@ -76,6 +76,8 @@ pub struct State {
     underlay: Option<Underlay>,
     outward: Outward,
     ports: BTreeMap<EndpointId, HostSide>,
+    /// This host's interfaces, by the ports whose other ends they are.
+    host_ends: BTreeMap<Ifindex, Ifindex>,
     /// Who listens to groups, as it was learned.
     learned: Learned,
 }
@@ -106,6 +108,7 @@ impl State {
             outward: Outward::default(),
             underlay: None,
             ports: BTreeMap::new(),
+            host_ends: BTreeMap::new(),
             learned: Learned::new(),
         }
     }
@@ -145,9 +148,16 @@ impl State {
                 self.ports.insert(id, HostSide { ifindex, behind });
             }
             Event::PortDown { id } => {
-                self.ports.remove(&id);
+                if let Some(side) = self.ports.remove(&id) {
+                    self.host_ends.remove(&side.ifindex);
+                }
             }
         }
+    }
+
+    /// Notes the other end of a port of this host's own.
+    pub fn set_host_end(&mut self, port: Ifindex, end: Option<Ifindex>) {
+        self.host_ends.extend(end.map(|end| (port, end)));
     }
 
     /// This node has these keys, that which it sends by first.

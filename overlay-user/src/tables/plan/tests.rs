@@ -51,6 +51,7 @@ fn port(number: u32, source: u8) -> Port {
         allow_dhcp_server: false,
         guests: false,
         way_out: false,
+        host_end: None,
     }
 }
 

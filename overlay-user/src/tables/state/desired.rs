@@ -80,7 +80,8 @@ impl State {
                     || !endpoint.allowed_macs.is_empty();
                 let place = Fdb::Local { ifindex, forwards, host, published };
                 stations.extend(tables.add_place(network, endpoint, place, self.serves(network)));
-                tables.add_port(network, endpoint, ifindex, [is_way_out, host && published]);
+                let host_end = self.host_ends.get(&ifindex).copied().filter(|_| host);
+                tables.add_port(network, endpoint, ifindex, host_end, [is_way_out, host && published]);
                 let is_netkit = behind == Behind::Netkit;
                 tables.hooks.extend(is_netkit.then_some(Hook { program: Program::FromNetkit, ifindex }));
             }
@@ -235,6 +236,7 @@ impl Tables {
         network: &Network,
         endpoint: &Endpoint,
         ifindex: Ifindex,
+        host_end: Option<Ifindex>,
         [way_out, guests]: [bool; 2],
     ) {
         let own = endpoint.ips.iter().copied().chain([IpAddr::from(endpoint.mac.link_local())]);
@@ -246,6 +248,7 @@ impl Tables {
             allow_dhcp_server: endpoint.allow_dhcp_server,
             guests,
             way_out,
+            host_end,
         };
         self.ports.insert(ifindex, port);
         self.hooks

@@ -127,6 +127,7 @@ pub(super) fn port(port: &Port, slice: Slice) -> Result<map::Port, DatapathError
     let mut value = map::Port::new(port.vni, &port.macs, &prefixes, ra | dhcp | guests | way_out)
         .ok_or_else(|| unsupported("a port with more MAC addresses or prefixes than a port holds"))?;
     value.slice = slice;
+    value.host_end = port.host_end.map_or(0, |device| device.0);
     Ok(value)
 }
 
@@ -141,6 +142,7 @@ pub(super) fn port_back(port: &map::Port) -> Option<Port> {
         allow_dhcp_server: port.flags & map::Port::ALLOW_DHCP_SERVER != 0,
         guests: port.flags & map::Port::GUESTS != 0,
         way_out: port.flags & map::Port::WAY_OUT != 0,
+        host_end: (port.host_end != 0).then_some(Ifindex(port.host_end)),
     })
 }
 
