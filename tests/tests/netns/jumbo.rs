@@ -79,7 +79,8 @@ fn each_way_has_its_own_mtu() {
         // The third host is on a part of 1500 bytes, which the others know by a route.
         lab.underlay.netns.ip("link set h3 mtu 1500").expect("set");
         lab.hosts[2].netns.ip("link set eth0 mtu 1500").expect("set");
-        start(&mut lab);
+        // The hosts are healthy only until their probes find the narrow way, so that is not waited for.
+        lab.write_cluster().and_then(|()| lab.start_agents()).and_then(|()| lab.bind_all()).expect("started");
         let (wide, narrow) = (9000 - overhead, 1500 - overhead);
         let third = vteps(3)[0];
         let way = |host: &Host| {
