@@ -34,11 +34,18 @@ impl Datagrams {
         let listen = to.listen_at(ip)?;
         let receiver = to.enter(|| UdpSocket::bind((listen, 0)))?;
         let receiver = receiver.with_context(|| format!("cannot listen on {ip} in {}", to.name()))?;
-        set_socket_recv_buffer_size_force(&receiver, BUFFER)?;
+        self.send_to(from, &receiver, ip)
+    }
+
+    /// The same to a socket that listens already, at an address of its own or of a group.
+    pub fn send_to(self, from: &Netns, receiver: &UdpSocket, ip: IpAddr) -> Result<usize> {
+        set_socket_recv_buffer_size_force(receiver, BUFFER)?;
+        receiver.set_nonblocking(false)?;
         receiver.set_read_timeout(Some(LATE))?;
         let target = SocketAddr::new(ip, receiver.local_addr()?.port());
         let any: SocketAddr = if ip.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
         let sender = from.enter(|| UdpSocket::bind(any))??;
+        sender.set_broadcast(true)?;
         sender.connect(target).with_context(|| format!("{} has no way to {ip}", from.name()))?;
         if self.at_once > 1 {
             let length = i32::try_from(self.length)?;

@@ -56,7 +56,9 @@ impl Family {
 /// A VNI of nobody's network here.
 const FOREIGN_VNI: u32 = 4242;
 /// What QUIC sends: two super-frames.
-const QUIC: Datagrams = Datagrams { count: 100, length: 1200, at_once: 50 };
+pub(crate) const QUIC: Datagrams = Datagrams { count: 100, length: 1200, at_once: 50 };
+/// Offloads by which a veth behaves like a card on a wire: the sender segments, and the receiver merges.
+pub(crate) const WIRE: &str = "tso off tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off gro on";
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// How many frames a host has left to its anchor.
@@ -69,7 +71,7 @@ fn arrived(lab: &Lab, datagrams: Datagrams, ip: IpAddr) -> usize {
     datagrams.send(&container(lab, "a").netns, &container(lab, "b").netns, ip).expect("sent")
 }
 
-fn offloads(netns: &Netns, device: &str, words: &str) {
+pub(crate) fn offloads(netns: &Netns, device: &str, words: &str) {
     let all = ["ethtool", "-K", device].into_iter().chain(words.split(' '));
     netns.run(&all.collect::<Vec<_>>()).expect("set");
 }
@@ -230,7 +232,7 @@ fn survives(family: &Family, data: &Data) {
     let lab = family.pair("segment");
     let (a, b) = (container(&lab, "a"), container(&lab, "b"));
     let before = [0, 1].map(|host| Drops::read(&lab.hosts[host]));
-    for words in ["tso off tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off gro on", "tx off"] {
+    for words in [WIRE, "tx off"] {
         for host in &lab.hosts {
             offloads(&host.netns, "eth0", words);
         }

@@ -14,7 +14,7 @@ use overlay_tests::support::{BLUE, Drops, addresses, assert_connected, container
 /// A host of the underlay that is no node, and what is behind it.
 const OUTSIDE: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(10, 88, 0, 99)), IpAddr::V6(Ipv6Addr::new(0xfd88, 0, 0, 0, 0, 0, 0, 0x99))];
-const SERVER: [IpAddr; 2] =
+pub(crate) const SERVER: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 const PORT: u16 = 8080;
 /// How long hosts take to follow, and a connection at most.
@@ -22,7 +22,7 @@ const FOLLOWED: Duration = Duration::from_secs(15);
 const AT_ONCE: Duration = Duration::from_millis(700);
 
 /// Two hosts with a default route to the outside, a container of blue on each, and a server outside.
-fn lab(name: &str) -> (Lab, Netns) {
+pub(crate) fn lab(name: &str) -> (Lab, Netns) {
     let mut lab = hosts(name, 2);
     lab.cluster.networks[0].options.push_str("gateways = [\"10.1.0.254\", \"fd00:1::fe\"]\negress = true\n");
     let outside = Netns::new(&format!("ovt-{name}-out")).expect("a namespace");

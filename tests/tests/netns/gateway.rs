@@ -20,7 +20,7 @@ fn green(number: u8) -> [IpAddr; 2] {
 }
 
 /// Two hosts with an endpoint of blue and one of green on each, and a gateway in both networks.
-fn two_networks(name: &str) -> Lab {
+pub(crate) fn two_networks(name: &str) -> Lab {
     let mut lab = hosts(name, 2);
     lab.declare_network(GREEN, 45, &["10.2.0.0/24", "fd00:2::/64"]);
     for network in &mut lab.cluster.networks {
@@ -33,6 +33,15 @@ fn two_networks(name: &str) -> Lab {
     }
     start(&mut lab);
     lab
+}
+
+/// Joins the two networks.
+pub(crate) fn join(lab: &mut Lab) {
+    lab.cluster.networks.iter_mut().filter(|network| network.name == GREEN).for_each(|network| {
+        network.options.push_str("routes = [\"blue\"]\n");
+    });
+    lab.write_cluster().expect("written");
+    wait_for("the route", FOLLOWED, || reaches(container(lab, "b1"), container(lab, "g2")) == [true; 2]);
 }
 
 /// Whether one reaches the other by ping, over each family.
@@ -77,11 +86,7 @@ fn joined_networks_reach_each_other_and_others_do_not() {
     for (one, other) in pairs {
         assert_eq!(reaches(container(&lab, one), container(&lab, other)), [false; 2], "{one} {other}");
     }
-    lab.cluster.networks.iter_mut().filter(|network| network.name == GREEN).for_each(|network| {
-        network.options.push_str("routes = [\"blue\"]\n");
-    });
-    lab.write_cluster().expect("written");
-    wait_for("the route", FOLLOWED, || reaches(container(&lab, "b1"), container(&lab, "g2")) == [true; 2]);
+    join(&mut lab);
     for (one, other) in pairs {
         assert_connected(container(&lab, one), container(&lab, other));
     }

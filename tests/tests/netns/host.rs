@@ -113,14 +113,14 @@ fn a_host_takes_part_only_where_it_can_tell_the_addresses_apart() {
 }
 
 /// The addresses of a host in the network of a VNI; none while it has no interface there.
-fn own_addresses(host: &Host, vni: u32) -> Vec<IpAddr> {
+pub(crate) fn own_addresses(host: &Host, vni: u32) -> Vec<IpAddr> {
     let shown = host.netns.ip(&format!("-o address show dev ov-{vni} scope global")).unwrap_or_default();
     let ips = shown.split_whitespace().filter_map(|word| word.split_once('/')?.0.parse().ok());
     ips.collect()
 }
 
 /// Waits until every host has an address of each family in a network, and all and the containers reach each other.
-fn all_take_part(lab: &Lab, vni: u32) {
+pub(crate) fn all_take_part(lab: &Lab, vni: u32) {
     for host in &lab.hosts {
         wait_for("an interface", Duration::from_secs(20), || own_addresses(host, vni).len() == 2);
     }

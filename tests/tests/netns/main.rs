@@ -43,6 +43,7 @@ mod service;
 mod source;
 mod start;
 mod stream;
+mod super_frames;
 mod too_big;
 mod traffic;
 mod vips;

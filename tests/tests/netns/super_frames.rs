@@ -1,0 +1,102 @@
+//! Super-frames on the ways in and out of a network. Pings and short requests make none.
+
+use std::{net::IpAddr, time::Duration};
+
+use overlay_lab::{Data, Datagrams, Lab, Netns};
+use overlay_tests::{
+    groups,
+    support::{container, forwarded, start, wait_for},
+};
+use serde_json::Value;
+
+use crate::{
+    anchor::{QUIC, WIRE, offloads},
+    egress, gateway, host,
+};
+
+/// Runs a check with super-frames that cross the underlay whole, then with those that its receiver has merged.
+fn whole_and_merged(lab: &Lab, check: impl Fn(&str)) {
+    check("whole");
+    for host in &lab.hosts {
+        offloads(&host.netns, "eth0", WIRE);
+    }
+    check("merged");
+}
+
+/// Frames that the kernel refused to send by the hosts' ports.
+fn refused(lab: &Lab) -> u64 {
+    let links = lab.hosts.iter().flat_map(|host| {
+        serde_json::from_str::<Vec<Value>>(&host.netns.ip("-s -j link show").expect("links")).expect("JSON")
+    });
+    let ports = links.filter(|link| link["ifname"] != "eth0");
+    ports.map(|link| link["stats64"]["tx"]["dropped"].as_u64().expect("a count")).sum()
+}
+
+/// Sends super-frames of UDP and of TCP to each address.
+fn assert_carried(lab: &Lab, data: &Data, from: &Netns, (to, ips): (&Netns, &[IpAddr]), how: &str) {
+    for ip in ips {
+        let way = format!("{} to {ip}, {how}", from.name());
+        wait_for(&way, Duration::from_secs(15), || from.ping(*ip));
+        let before = refused(lab);
+        assert_eq!(QUIC.send(from, to, *ip).expect("sent"), QUIC.count, "{way}");
+        assert_eq!(data.carry(from, to, *ip, Data::SUM).expect("sent"), data.sum, "{way}");
+        // TCP hides a lost super-frame: it sends the segments again, one by one.
+        assert_eq!(refused(lab), before, "{way}");
+    }
+}
+
+#[test]
+fn they_reach_a_joined_network() {
+    let (mut lab, data) = (gateway::two_networks("gsojoin"), Data::new("gsojoin").expect("a file"));
+    gateway::join(&mut lab);
+    whole_and_merged(&lab, |how| {
+        for to in ["g1", "g2"].map(|name| container(&lab, name)) {
+            assert_carried(&lab, &data, &container(&lab, "b1").netns, (&to.netns, &to.ips), how);
+        }
+    });
+}
+
+#[test]
+fn they_pass_between_hosts_and_containers() {
+    let (mut lab, data) = (groups::declared("gsohost"), Data::new("gsohost").expect("a file"));
+    lab.cluster.networks[0].options.push_str("host = true\n");
+    start(&mut lab);
+    host::all_take_part(&lab, 42);
+    let (host, own) = (&lab.hosts[0].netns, host::own_addresses(&lab.hosts[0], 42));
+    whole_and_merged(&lab, |how| {
+        for other in ["a", "b"].map(|name| container(&lab, name)) {
+            assert_carried(&lab, &data, host, (&other.netns, &other.ips), how);
+            assert_carried(&lab, &data, &other.netns, (host, &own), how);
+        }
+    });
+}
+
+#[test]
+fn they_get_out() {
+    let ((lab, outside), data) = (egress::lab("gsoout"), Data::new("gsoout").expect("a file"));
+    for setting in ["net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"] {
+        lab.hosts[0].netns.sysctl(setting, "1").expect("set");
+    }
+    let from = &container(&lab, "c1").netns;
+    whole_and_merged(&lab, |how| assert_carried(&lab, &data, from, (&outside, &egress::SERVER), how));
+}
+
+#[test]
+fn they_reach_the_listeners_of_a_group() {
+    let lab = groups::lab("gsogroup");
+    let from = container(&lab, "a");
+    from.netns.ip("route add 224.0.0.0/4 dev eth0").expect("a route");
+    whole_and_merged(&lab, |how| {
+        for group in ["239.1.2.3", "ff05::1:3", "10.1.0.255"].map(|group| group.parse().expect("a group")) {
+            // On the sender's host, and on another.
+            for to in ["d", "b"] {
+                let socket = groups::listen(container(&lab, to), group);
+                groups::assert_heard(from, group, &socket);
+                let arrived = |sent: Datagrams| sent.send_to(&from.netns, &socket, group).expect("sent");
+                assert_eq!(arrived(Datagrams { at_once: 1, ..QUIC }), QUIC.count, "the control: one by one");
+                assert_eq!(arrived(QUIC), QUIC.count, "{group} at {to}, {how}");
+            }
+        }
+        assert_ne!(forwarded(&lab.hosts[1], "to_anchor"), 0, "the control: super-frames came");
+    });
+}
