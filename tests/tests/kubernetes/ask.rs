@@ -20,7 +20,7 @@ use crate::lab::Node;
 const LIMIT: Duration = Duration::from_secs(3);
 /// How long a client waits for an answer that must not come.
 const SILENCE: Duration = Duration::from_millis(500);
-/// So many flows miss one of two backends once in 2^31 runs.
+/// Flows per check. They miss one of two backends once in 2^31 runs.
 const FLOWS: usize = 32;
 
 /// A pod or a host, as a client or a server.

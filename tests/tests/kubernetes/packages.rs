@@ -1,4 +1,4 @@
-//! What is shipped: the manifests, the chart and the Debian package.
+//! The manifests, the chart and the Debian package.
 
 use anyhow::{Result, ensure};
 

@@ -16,7 +16,7 @@ use crate::{debian::Apt, project, ui::Progress};
 /// What podman links to in both releases.
 const LIBRARIES: [&str; 3] = ["libc6", "libgpg-error0", "libseccomp2"];
 
-/// What is taken from one release of Debian.
+/// The packages taken from one release of Debian.
 struct Release {
     name: &'static str,
     packages: &'static [&'static str],

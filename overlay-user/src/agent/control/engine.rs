@@ -46,7 +46,7 @@ impl Handle {
         self.gossip_or("is read-only; change the cluster file").await
     }
 
-    /// What is published in the engine and does not hold.
+    /// The published records that lost a conflict.
     pub(super) async fn refused(&self) -> Vec<(Conflict, Record)> {
         match self.gossip().await {
             Some(gossip) => gossip.refused().await,
