@@ -14,10 +14,9 @@ use overlay_common::{
 
 use crate::{
     Dropped, Verdict,
-    from_container::give,
-    groups, helpers, maps,
+    from_container::deliver,
+    groups, maps,
     packet::{ETH, Family, Packet},
-    service,
 };
 
 /// The frame is checked already; only where it goes is asked again.
@@ -49,24 +48,10 @@ fn frame(pkt: Packet<'_>, network: maps::Network<'_>) -> Result<Verdict, DropRea
     let fdb = maps::fdb(network, eth.dst)?;
     match fdb.delivery() {
         Fdb::PEER => {
-            let pkt = service::to_container(pkt, fdb)?;
-            let verdict = match host_end(fdb) {
-                Some(device) => helpers::redirect_ingress(pkt, device)?,
-                None => give(pkt, fdb, family != Family::Other)?,
-            };
+            let verdict = deliver(pkt, fdb, family != Family::Other)?;
             maps::count(Counter::FromUnderlay);
             Ok(verdict)
         }
         _ => Err(DropReason::SplitHorizon),
     }
-}
-
-/// The host's interface, where a frame is for the host. It gets the frame directly: Linux 7.3 drops a super-frame that is
-/// sent out of a device as the vxlan device left it (`SKB_BAD_GSO` in `__dev_queue_xmit`).
-#[inline(always)]
-fn host_end(fdb: Fdb) -> Option<u32> {
-    if fdb.flags() & Fdb::HOST == 0 {
-        return None;
-    }
-    maps::port(fdb.to()).ok().map(|port| port.host_end).filter(|device| *device != 0)
 }

@@ -187,10 +187,25 @@ pub(crate) fn deliver(pkt: Packet<'_>, fdb: Fdb, typed: bool) -> Result<Verdict,
 /// The same for a frame that is translated already.
 #[inline(always)]
 pub(crate) fn give(pkt: Packet<'_>, fdb: Fdb, typed: bool) -> Result<Verdict, DropReason> {
-    if typed && fdb.flags() & Fdb::HOST == 0 {
+    if fdb.flags() & Fdb::HOST != 0 {
+        to_host(pkt, fdb.to())
+    } else if typed {
         helpers::redirect_peer(pkt, fdb.to())
     } else {
         // Through the device, so that the kernel reads the frame's type again (`eth_type_trans`).
         helpers::redirect(pkt, fdb.to())
+    }
+}
+
+/// Gives a frame to the host's interface behind a port.
+///
+/// `bpf_redirect_peer` refuses a peer in the same namespace. Sending by the port costs more, and Linux 7.3 drops a TCP
+/// super-frame there whose transport header the vxlan device left stale (`qdisc_pkt_len_segs_init`).
+#[inline(always)]
+fn to_host(pkt: Packet<'_>, port: u32) -> Result<Verdict, DropReason> {
+    match maps::port(port).map_or(0, |port| port.host_end) {
+        // An earlier version wrote the port.
+        0 => helpers::redirect(pkt, port),
+        end => helpers::redirect_ingress(pkt, end),
     }
 }

@@ -226,10 +226,11 @@ impl Agent {
 
     /// Installs the port of a new veth.
     fn install(&mut self, id: &EndpointId, pair: Pair, created: Created, binding: Binding) -> Answer<()> {
-        let behind = if binding.is_host() { Behind::Host } else { behind(Some(pair)) };
-        if binding.is_host() {
-            self.state.set_host_end(created.host_ifindex, device_index(&binding.ifname));
-        }
+        let behind = if binding.is_host() {
+            Behind::Host { end: device_index(&binding.ifname) }
+        } else {
+            behind(Some(pair))
+        };
         self.bindings.insert(id.clone(), binding).map_err(|error| {
             Refusal::failed(format!("cannot keep the endpoint in the state directory: {error}"))
         })?;

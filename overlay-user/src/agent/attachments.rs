@@ -29,7 +29,7 @@ impl Agent {
         let found = self.attachments().find(|(_, attachment)| matches(attachment));
         let Some(id) = found.map(|(id, _)| id.clone()) else { return Ok(()) };
         let has_ports = self.bindings.get(&id).is_some_and(|binding| !binding.ports.is_empty());
-        let deleted = self.delete_endpoint(&id).await;
+        let deleted = self.unbind(&id).await;
         if has_ports {
             // At once: the next container may ask for the ports, or get the address that they lead to.
             self.hold_filter().await;

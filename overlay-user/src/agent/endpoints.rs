@@ -19,20 +19,25 @@ use crate::{
 };
 
 impl Agent {
-    /// Unbinds a container and removes its veth.
+    /// Unbinds a container, and deletes its endpoint where that was made for it.
     pub(super) async fn delete_endpoint(&mut self, id: &EndpointId) -> Answer<()> {
+        let was_bound = self.state.bound(id).is_some();
+        let unbound = self.unbind(id).await;
+        if was_bound {
+            self.give_up(id).await;
+            self.follow().await;
+        }
+        unbound
+    }
+
+    /// Unbinds a container and removes its veth.
+    pub(super) async fn unbind(&mut self, id: &EndpointId) -> Answer<()> {
         let Some(ifindex) = self.state.bound(id) else {
             return Err(Refusal::not_found(format!(
                 "no container is bound to endpoint {id} on this node; see `overlay endpoint list`"
             )));
         };
-        let removed = self.remove(id, ifindex).await;
-        if let Some(kubernetes) = &self.kubernetes {
-            // A pod's endpoint is made for its container, and goes with it.
-            kubernetes.delete_endpoint(id);
-            self.follow().await;
-        }
-        removed.map_err(|error| Refusal::failed(error.to_string()))?;
+        self.remove(id, ifindex).await.map_err(|error| Refusal::failed(error.to_string()))?;
         tracing::info!(endpoint = %id, "unbound");
         Ok(())
     }
@@ -69,8 +74,7 @@ impl Agent {
     }
 
     fn take_up(&mut self, id: EndpointId, link: &Link, is_host: bool) {
-        let behind = if is_host { Behind::Host } else { behind(link.pair()) };
-        self.state.set_host_end(link.ifindex, link.peer.filter(|_| is_host));
+        let behind = if is_host { Behind::Host { end: link.peer } } else { behind(link.pair()) };
         self.state.apply(Event::PortUp { id, ifindex: link.ifindex, behind });
     }
 

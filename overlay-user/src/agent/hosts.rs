@@ -60,7 +60,7 @@ impl Agent {
         };
         let unused = self.bindings.iter().filter(|(id, binding)| binding.for_guests && is_unused(id));
         for id in unused.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            if self.delete_endpoint(&id).await.is_ok() {
+            if self.unbind(&id).await.is_ok() {
                 self.give_up(&id).await;
             }
         }

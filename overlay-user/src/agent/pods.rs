@@ -41,7 +41,7 @@ impl Agent {
         })?;
         if self.state.bound(&id).is_some() && self.bindings.get(&id).is_none() {
             // The host's interface has outlived the list of bindings.
-            self.delete_endpoint(&id).await?;
+            self.unbind(&id).await?;
         }
         self.follow().await;
         Ok(id)

@@ -79,7 +79,7 @@ pub(super) async fn delete_endpoint(agent: &Shared, gossip: &Gossip, id: &Endpoi
     }
     let mut agent = agent.lock().await;
     if agent.state.bound(id).is_some() {
-        agent.delete_endpoint(id).await?;
+        agent.unbind(id).await?;
     }
     gossip.delete_endpoint(id).await.map_err(refusal)
 }

@@ -47,7 +47,17 @@ pub enum Behind {
     /// A container, by a netkit pair.
     Netkit,
     /// This host, by a veth pair.
-    Host,
+    Host {
+        /// The host's interface, if it was found.
+        end: Option<Ifindex>,
+    },
+}
+
+impl Behind {
+    /// Whether it is this host.
+    pub const fn is_host(self) -> bool {
+        matches!(self, Self::Host { .. })
+    }
 }
 
 /// The device that carries the outer packets, and the ways to the other VTEPs.

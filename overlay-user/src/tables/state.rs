@@ -76,8 +76,6 @@ pub struct State {
     underlay: Option<Underlay>,
     outward: Outward,
     ports: BTreeMap<EndpointId, HostSide>,
-    /// This host's interfaces, by the ports whose other ends they are.
-    host_ends: BTreeMap<Ifindex, Ifindex>,
     /// Who listens to groups, as it was learned.
     learned: Learned,
 }
@@ -108,7 +106,6 @@ impl State {
             outward: Outward::default(),
             underlay: None,
             ports: BTreeMap::new(),
-            host_ends: BTreeMap::new(),
             learned: Learned::new(),
         }
     }
@@ -148,16 +145,9 @@ impl State {
                 self.ports.insert(id, HostSide { ifindex, behind });
             }
             Event::PortDown { id } => {
-                if let Some(side) = self.ports.remove(&id) {
-                    self.host_ends.remove(&side.ifindex);
-                }
+                self.ports.remove(&id);
             }
         }
-    }
-
-    /// Notes the other end of a port of this host's own.
-    pub fn set_host_end(&mut self, port: Ifindex, end: Option<Ifindex>) {
-        self.host_ends.extend(end.map(|end| (port, end)));
     }
 
     /// This node has these keys, that which it sends by first.

@@ -72,7 +72,7 @@ impl State {
         let Some(network) = cluster.networks.get(endpoint.network.as_str()) else { return };
         if endpoint.node == self.node_name {
             if let Some(HostSide { ifindex, behind }) = self.ports.get(id).copied() {
-                let (host, published) = (behind == Behind::Host, self.published.contains(&network.name));
+                let (host, published) = (behind.is_host(), self.published.contains(&network.name));
                 let is_way_out = host && network.egress;
                 let forwards = is_way_out
                     || host && published
@@ -80,7 +80,7 @@ impl State {
                     || !endpoint.allowed_macs.is_empty();
                 let place = Fdb::Local { ifindex, forwards, host, published };
                 stations.extend(tables.add_place(network, endpoint, place, self.serves(network)));
-                let host_end = self.host_ends.get(&ifindex).copied().filter(|_| host);
+                let host_end = if let Behind::Host { end } = behind { end } else { None };
                 tables.add_port(network, endpoint, ifindex, host_end, [is_way_out, host && published]);
                 let is_netkit = behind == Behind::Netkit;
                 tables.hooks.extend(is_netkit.then_some(Hook { program: Program::FromNetkit, ifindex }));

@@ -34,7 +34,7 @@ impl State {
             let networks = ids.iter().map(|id| id.network().into()).collect();
             Touched { ids, networks, ..Touched::default() }
         };
-        let is_host = |id| self.ports.get(id).is_some_and(|side| side.behind == Behind::Host);
+        let is_host = |id| self.ports.get(id).is_some_and(|side| side.behind.is_host());
         match event {
             // Routes lead by the host's own endpoints.
             Event::PortDown { id } if is_host(id) => None,
@@ -45,7 +45,7 @@ impl State {
             }
             Event::PortDown { id } => Some(touched([id.clone()].into())),
             Event::Services(changes) => self.touched_by_services(changes),
-            Event::PortUp { behind: Behind::Host, .. }
+            Event::PortUp { behind: Behind::Host { .. }, .. }
             | Event::Cluster(_)
             | Event::SourceFailed(_)
             | Event::Underlay(_) => None,

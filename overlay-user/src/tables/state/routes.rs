@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use super::State;
 use crate::{
     cluster::{Cluster, Network},
-    tables::{Route, Tables, event::Behind},
+    tables::{Route, Tables},
 };
 
 /// The families in which this host sends on what containers send out.
@@ -47,8 +47,7 @@ impl State {
     /// Leads all else by this host's own endpoint, where it lets the network's containers out.
     fn add_way_out(&self, tables: &mut Tables, network: &Network) {
         let Some(gateway) = network.gateway_mac().filter(|_| network.egress) else { return };
-        let own =
-            self.ports.iter().find(|(id, side)| side.behind == Behind::Host && id.network() == network.name);
+        let own = self.ports.iter().find(|(id, side)| side.behind.is_host() && id.network() == network.name);
         let Some((own, _)) = own else { return };
         let route = Route { vni: network.vni, gateway, next: Some(own.mac()), block: 0 };
         let everywhere = [
