@@ -138,7 +138,6 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
     let (mut vni, mut network) = (vni, Network { vni, slice: &net.slice });
     let mut block = 0;
     let mac = match maps::neigh(network, to) {
-        Ok(found) if found.0 == gateway => return echo::answer(pkt, &flow),
         Ok(found) => found.0,
         Err(_) if back == 0 && net.flags & Net::PUBLISHED != 0 => return Ok(GUEST),
         Err(_) if back & !ASKED != 0 => MacAddr::of_word(back),
@@ -155,6 +154,10 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
             }
         }
     };
+    // A router answers at each of its addresses, so at that in a joined network too.
+    if mac == gateway {
+        return echo::answer(pkt, &flow);
+    }
     if ttl <= 1 {
         return Ok(told(DropReason::TtlExceeded, icmp::Error::TimeExceeded));
     }

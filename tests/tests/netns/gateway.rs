@@ -86,7 +86,10 @@ fn joined_networks_reach_each_other_and_others_do_not() {
     for (one, other) in pairs {
         assert_eq!(reaches(container(&lab, one), container(&lab, other)), [false; 2], "{one} {other}");
     }
+    let far_gateway = |lab: &Lab| green(254).map(|ip| container(lab, "b1").netns.ping(ip));
+    assert_eq!(far_gateway(&lab), [false; 2]);
     join(&mut lab);
+    assert_eq!(far_gateway(&lab), [true; 2], "the gateway answers at its other addresses");
     for (one, other) in pairs {
         assert_connected(container(&lab, one), container(&lab, other));
     }
