@@ -12,6 +12,7 @@ use crate::util::{
 };
 
 mod api;
+mod egress;
 mod encryption;
 mod gossip;
 mod kubernetes;
@@ -22,6 +23,7 @@ mod node;
 mod tests;
 
 pub use api::ApiSection;
+pub use egress::EgressSection;
 pub use encryption::EncryptionSection;
 pub use gossip::{GOSSIP_PORT, GossipSection};
 pub use kubernetes::KubernetesSection;
@@ -50,6 +52,8 @@ pub struct Config {
     pub vxlan: VxlanSection,
     /// `[encryption]`
     pub encryption: EncryptionSection,
+    /// `[egress]`
+    pub egress: EgressSection,
     /// `[cluster]`
     pub cluster: ClusterSection,
     /// `[api]`
@@ -167,7 +171,7 @@ impl Config {
     pub fn parse(text: &str, host_name: &str) -> Result<Self, DocumentError> {
         let document = Document::parse(text)?;
         let root = document.root();
-        root.only(&["node", "vxlan", "encryption", "cluster", "api", "log", "metrics", "trace"])?;
+        root.only(&["node", "vxlan", "encryption", "egress", "cluster", "api", "log", "metrics", "trace"])?;
         let cluster = read_cluster(&root);
         let node = if cluster.as_ref().is_ok_and(|cluster| cluster.engine == Engine::Kubernetes) {
             // The kubelet names a Node in lower case, and for good.
@@ -182,6 +186,7 @@ impl Config {
             encryption: encryption::read(&root)?,
             cluster: cluster?,
             api: api::read(&root)?,
+            egress: egress::read(&root)?,
             log: log::read(&root)?,
             metrics: metrics::read(&root)?,
             trace: TraceSection { sample: read_sample(&root)? },

@@ -4,15 +4,13 @@
 
 use std::fmt::Write as _;
 
-use ipnet::IpNet;
-
 use super::{Shared, bindings::Binding, core::Agent, endpoints::behind, registry, wanted};
 use crate::{
     api::{
         server::{Answer, Refusal},
         types::EndpointAdd,
     },
-    cluster::{Endpoint, EndpointId, Network, Wanted},
+    cluster::{Endpoint, EndpointId, Wanted},
     gossip::Gossip,
     kernel::{
         netlink::{
@@ -192,36 +190,6 @@ impl Agent {
             mtu,
             hand_over: add.hand_over,
         })
-    }
-
-    /// Checks that this host can have an interface in a network: it must know where each address is.
-    fn check_host(&self, network: &Network) -> Answer<()> {
-        let refused = |why: String| {
-            Refusal::conflict(format!(
-                "this host cannot take part in network {}: {why}",
-                quoted(&network.name)
-            ))
-        };
-        let vteps = self.state.underlay().into_iter().flat_map(|underlay| underlay.vteps.iter());
-        if let Some(vtep) = vteps.map(IpNet::from).find(|vtep| network.overlapping(vtep).is_some()) {
-            return Err(refused(format!(
-                "its address {} on the underlay lies in a subnet of it; choose another subnet",
-                vtep.addr()
-            )));
-        }
-        let own = self.bindings.iter().filter(|(_, binding)| binding.is_host());
-        let mut others = own
-            .filter_map(|(id, _)| self.state.cluster()?.networks.get(id.network()))
-            .filter(|other| other.name != network.name);
-        let overlap =
-            |other: &&Network| other.subnets.iter().any(|subnet| network.overlapping(subnet).is_some());
-        if let Some(other) = others.find(overlap) {
-            return Err(refused(format!(
-                "it takes part in {}, whose subnets overlap; delete its endpoint there first",
-                quoted(&other.name)
-            )));
-        }
-        Ok(())
     }
 
     /// Installs the port of a new veth.

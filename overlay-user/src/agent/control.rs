@@ -112,8 +112,7 @@ impl Control for Handle {
 
     async fn network_create(&self, create: NetworkCreate) -> Answer<NetworkInfo> {
         if let Some(gossip) = self.editor().await? {
-            let encrypts = self.0.lock().await.encryption.default;
-            registry::create_network(&gossip, &create, encrypts).await?;
+            registry::create_network(&self.0, &gossip, &create).await?;
             self.follow().await?;
             return self.network(create.name).await;
         }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     cluster::{EndpointId, Vteps},
-    config::{Config, Engine, UnderlayMode, VxlanSection},
+    config::{Config, EgressSection, Engine, UnderlayMode, VxlanSection},
     gossip::Gossip,
     kernel::{
         datapath::bpf::{Bpf, OpenOptions, TraceReader},
@@ -72,6 +72,7 @@ pub(super) struct Agent {
     /// The device whose driver says that it runs XDP and did not take the program, and its MTU then.
     refuses_xdp: Option<(Ifindex, u16)>,
     pub(super) vxlan: VxlanSection,
+    pub(super) egress: EgressSection,
     pub(super) encryption: Encryption,
     /// What the packet filter was last given, once it was looked at.
     pub(super) filter: Option<Rules>,
@@ -143,6 +144,7 @@ impl Agent {
             underlay_mode: config.node.underlay_mode,
             refuses_xdp: None,
             vxlan: config.vxlan.clone(),
+            egress: config.egress.clone(),
             encryption: Encryption::new(keys, config.encryption),
             shared,
         })

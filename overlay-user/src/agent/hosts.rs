@@ -1,5 +1,7 @@
 //! Networks with `host`, `egress` or published ports: this host has an interface in each, by an endpoint of its own.
 
+mod check;
+
 use std::time::Duration;
 
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 //! Containers that reach what is outside, or are reached from there, by this host: its packet filter guards them and it, and
 //! the host forwards.
 
-use std::fs;
+use std::{fs, net::IpAddr};
 
 use ipnet::IpNet;
 
@@ -12,7 +12,8 @@ use super::{
     pods,
 };
 use crate::{
-    cluster::{Cluster, Network, Protocol},
+    api::server::{Answer, Refusal},
+    cluster::{Cluster, Network, NodePort, Protocol},
     kernel::{
         firewall::{self, FirewallError, Rules, Translation, Way},
         netlink::sysctl,
@@ -28,6 +29,28 @@ fn forwarded() -> Outward {
         v4: is_on("/proc/sys/net/ipv4/ip_forward"),
         v6: is_on("/proc/sys/net/ipv6/conf/all/forwarding"),
     }
+}
+
+/// The name of a family, and the setting that makes the kernel forward it.
+fn forwarding(is_v4: bool) -> (&'static str, &'static str) {
+    if is_v4 { ("IPv4", "net.ipv4.ip_forward=1") } else { ("IPv6", "net.ipv6.conf.all.forwarding=1") }
+}
+
+/// Checks that a node forwards the families of a new network's gateways.
+pub(super) fn check_forwarding(node: &str, gateways: &[IpAddr]) -> Answer<()> {
+    let Outward { v4, v6 } = forwarded();
+    let lacks = |(is_v4, is_on): &(bool, bool)| !is_on && gateways.iter().any(|ip| ip.is_ipv4() == *is_v4);
+    let missing = [(true, v4), (false, v6)].into_iter().filter(lacks);
+    let (families, settings): (Vec<_>, Vec<_>) = missing.map(|(is_v4, _)| forwarding(is_v4)).unzip();
+    if families.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::conflict(format!(
+        "host {} does not forward {}, which egress needs; run `sysctl {}` on every host",
+        quoted(node),
+        families.join(" and "),
+        settings.join(" ")
+    )))
 }
 
 impl Agent {
@@ -113,12 +136,11 @@ impl Agent {
         let of = |is_v4: bool| {
             self.let_through().filter(move |network| network.gateways.iter().any(|ip| ip.is_ipv4() == is_v4))
         };
-        let missing = [(v4, true, "net.ipv4.ip_forward=1"), (v6, false, "net.ipv6.conf.all.forwarding=1")];
-        let missing =
-            missing.into_iter().find(|(forwards, is_v4, _)| !forwards && of(*is_v4).next().is_some());
+        let missing = [(v4, true), (v6, false)];
+        let missing = missing.into_iter().find(|(forwards, is_v4)| !forwards && of(*is_v4).next().is_some());
         match missing.filter(|_| is_held) {
-            Some((_, is_v4, setting)) => {
-                let family = if is_v4 { "IPv4" } else { "IPv6" };
+            Some((_, is_v4)) => {
+                let (family, setting) = forwarding(is_v4);
                 let networks = list(of(is_v4).map(|network| quoted(&network.name)));
                 let what = if of(is_v4).any(|network| network.egress) {
                     "do not get out"
@@ -179,6 +201,7 @@ impl Agent {
     pub(super) fn rules(&self) -> Rules {
         let Some(cluster) = self.state.cluster() else { return Rules::default() };
         let own = || self.bindings.iter().filter(|(_, binding)| binding.is_host());
+        let vxlan = NodePort { port: self.vxlan.port, protocol: Protocol::Udp };
         let way = |(id, binding): (&crate::cluster::EndpointId, &Binding)| {
             let (network, endpoint) = (cluster.networks.get(id.network())?, cluster.endpoints.get(id)?);
             // A host endpoint that a person added is there for containers to reach.
@@ -187,6 +210,8 @@ impl Agent {
                 device: binding.ifname.clone(),
                 subnets: network.subnets.clone(),
                 egress: network.egress,
+                allowed: self.egress.allow.clone(),
+                closed_port: (!self.egress.allow.contains(&vxlan)).then_some(vxlan.port),
                 host: is_open.then(|| endpoint.ips.clone()),
                 published: cluster.is_published(id.network()),
                 pods: cluster.blocks.contains_key(id.network()),

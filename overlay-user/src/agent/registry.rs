@@ -20,8 +20,8 @@ use crate::{
     tables::state::unknown_network,
 };
 
-/// Makes a network, which is encrypted by default where this node `encrypts`.
-pub(super) async fn create_network(gossip: &Gossip, create: &NetworkCreate, encrypts: bool) -> Answer<()> {
+/// Makes a network, which is encrypted by default where this node encrypts.
+pub(super) async fn create_network(agent: &Shared, gossip: &Gossip, create: &NetworkCreate) -> Answer<()> {
     check_name(&create.name, false).map_err(|message| Refusal::invalid(format!("NAME: {message}")))?;
     wanted::has_subnets(create)?;
     let (subnets, gateways) = (wanted::subnets(create)?, wanted::gateways(create)?);
@@ -34,12 +34,13 @@ pub(super) async fn create_network(gossip: &Gossip, create: &NetworkCreate, encr
             "--egress needs a gateway, which an internal network has not: give --gateway, and no --internal",
         ));
     }
-    let encrypted = create.encrypted.unwrap_or(encrypts);
+    let encrypted = create.encrypted.unwrap_or(agent.lock().await.encryption.default);
     let (internal, host, egress) = (create.internal, create.host, create.egress);
     let definition = definition(subnets, gateways, create.mtu);
     let routed = definition.routed && !create.reserves_gateway;
     let no_multicast = create.no_multicast;
     let definition = Definition { encrypted, internal, host, egress, no_multicast, routed, ..definition };
+    agent.lock().await.check_new_network(&create.name, &definition)?;
     gossip.create_network(&create.name, vni, definition).await.map_err(refusal)?;
     Ok(())
 }

@@ -58,6 +58,24 @@ fn the_least_file_gets_the_defaults() {
 }
 
 #[test]
+fn allowed_ports_are_numbers_or_name_a_protocol() {
+    let read = |list: &str| {
+        let config = Config::parse(&format!("{VALID}[egress]\nallow = [{list}]"), "host");
+        config.map(|config| config.egress.allow.iter().map(ToString::to_string).collect::<Vec<_>>())
+    };
+    assert_eq!(read(r#"80, "443", "53/udp""#).expect("valid"), ["80/tcp", "443/tcp", "53/udp"]);
+    for (list, why) in [
+        ("0", "outside 1..65535"),
+        ("\"80:8080\"", "no port of TCP or UDP"),
+        ("\"9/sctp\"", "no port of TCP or UDP"),
+        (&"1,".repeat(65), "at most 64"),
+    ] {
+        let said = read(list).expect_err(list).to_string();
+        assert!(said.contains("egress.allow") && said.contains(why), "{said}");
+    }
+}
+
+#[test]
 fn the_node_is_who_it_can_be() {
     assert_eq!(
         refused("underlay = \"eth0\"", "underlay = \"eth0\"\nvtep = \"10.88.0.1\""),
@@ -246,6 +264,7 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
         "cluster.gossip",
         "cluster.kubernetes",
         "api",
+        "egress",
         "log",
         "metrics",
         "trace",

@@ -237,7 +237,7 @@ impl Follower {
     }
 
     fn start(&mut self, remembered: &Remembered) {
-        if let Err(error) = remembered.configure(&self.paths, self.set.encrypted()) {
+        if let Err(error) = remembered.configure(&self.paths, self.set.encrypted(), self.set.egress()) {
             self.why.set(&format!("cannot write {}: {error}", self.paths.config.display()));
             return;
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::engine::Member;
 use crate::{
-    config::{GOSSIP_PORT, VXLAN_PORT},
+    config::{EgressSection, GOSSIP_PORT, VXLAN_PORT},
     paths::Paths,
     util::files,
 };
@@ -71,19 +71,21 @@ impl Remembered {
     }
 
     /// Writes the configuration that an agent of this node has; `encrypted` says how networks are that do not say.
-    pub(super) fn configure(&self, paths: &Paths, encrypted: bool) -> io::Result<()> {
+    pub(super) fn configure(&self, paths: &Paths, encrypted: bool, egress: &EgressSection) -> io::Result<()> {
         let seeds: Vec<String> = self.seeds.iter().map(|ip| format!("\"{}\"", with_port(*ip))).collect();
+        let allow: Vec<String> = egress.allow.iter().map(|port| format!("\"{port}\"")).collect();
         let apart = self.data_path.map(|_| format!("address = \"{}\"\n", self.addr));
         // Docker's own vxlan devices are in other namespaces, and come and go.
         let text = format!(
             "# Written by the Docker plugin each time it starts.\n[node]\nname = \"{}\"\nvtep = \"{}\"\n\
              [vxlan]\nshared = true\nport = {}\n[encryption]\ndefault = {encrypted}\n[cluster]\nengine = \"gossip\"\n[cluster.gossip]\n\
-             {}seeds = [{}]\n",
+             {}seeds = [{}]\n[egress]\nallow = [{}]\n",
             self.name,
             self.vtep(),
             self.port.unwrap_or(VXLAN_PORT),
             apart.unwrap_or_default(),
-            seeds.join(", ")
+            seeds.join(", "),
+            allow.join(", ")
         );
         files::replace(&paths.config, text.as_bytes())
     }
@@ -117,13 +119,15 @@ mod tests {
         };
         member.keep(&paths.state_dir).expect("kept");
         assert_eq!(Remembered::read(&paths.state_dir), Some(member.clone()));
-        member.configure(&paths, true).expect("written");
+        let egress = EgressSection::of_list("53/udp, 9100").expect("ports");
+        member.configure(&paths, true, &egress).expect("written");
         let config = Config::load(&paths.config).expect("it is taken");
         assert_eq!((config.node.name.as_str(), config.cluster.engine), ("h1.example", Engine::Gossip));
         assert_eq!(
             (config.cluster.gossip.address, config.cluster.gossip.seeds.len()),
             (Some(member.addr), 2)
         );
+        assert_eq!((config.egress.allow.len(), &config.egress), (2, &egress));
         assert!(config.vxlan.shared && config.encryption.default);
         assert_eq!(config.node.vteps.map(|vteps| vteps.first()), member.data_path);
         assert_eq!(config.vxlan.port, 7789);

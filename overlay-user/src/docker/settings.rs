@@ -2,7 +2,7 @@
 
 use clap::{ArgAction, Args};
 
-use crate::cluster::check_name;
+use crate::{cluster::check_name, config::EgressSection};
 
 /// What can be set of the managed plugin: `docker plugin set NAME:TAG KEY=...`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
@@ -17,6 +17,10 @@ pub struct PluginSettings {
     #[arg(long, env = "ENCRYPTED", action = ArgAction::Set, value_parser = switch)]
     #[arg(default_value = "", hide_default_value = true)]
     encrypted: bool,
+    /// Ports of this host that containers on egress networks may reach, like 53/udp,9100
+    #[arg(long, env = "EGRESS_ALLOW", value_name = "PORTS", value_parser = EgressSection::of_list)]
+    #[arg(default_value = "", hide_default_value = true)]
+    egress_allow: EgressSection,
 }
 
 impl PluginSettings {
@@ -28,6 +32,11 @@ impl PluginSettings {
     /// Whether networks are encrypted that do not say otherwise.
     pub fn encrypted(&self) -> bool {
         self.encrypted
+    }
+
+    /// The exceptions from the guards of the way out.
+    pub fn egress(&self) -> &EgressSection {
+        &self.egress_allow
     }
 
     /// The name, where one is set.

@@ -29,7 +29,7 @@ pub use self::{
     flows::forget,
     outcome::{Outcome, outcomes},
 };
-use crate::cluster::Protocol;
+use crate::cluster::{NodePort, Protocol};
 
 /// What the packet filter does for the ways in and out of containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Rules {
 }
 
 /// The device by which a network's containers come to this host.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Way {
     /// Its name.
     pub device: String,
@@ -49,6 +49,10 @@ pub struct Way {
     pub subnets: Vec<IpNet>,
     /// Containers go out by it, under an address of the host.
     pub egress: bool,
+    /// The ports at which containers that go out reach the host's services, at any of its addresses.
+    pub allowed: Vec<NodePort>,
+    /// The UDP port of VXLAN, unless containers may send there. Its receivers would take them for this host.
+    pub closed_port: Option<u16>,
     /// The host's own addresses in the network, at which containers reach its services; none where they reach none.
     pub host: Option<Vec<IpAddr>>,
     /// Ports of the host lead to the network's services, which see who asks and answer by this host.
@@ -175,14 +179,7 @@ mod tests {
         let way = |device: &str, egress| {
             let subnets =
                 vec!["10.1.0.0/24".parse().expect("a subnet"), "fd00:1::/64".parse().expect("a subnet")];
-            let ways = vec![Way {
-                device: device.to_owned(),
-                subnets,
-                egress,
-                host: None,
-                published: false,
-                pods: false,
-            }];
+            let ways = vec![Way { device: device.to_owned(), subnets, egress, ..Way::default() }];
             Rules { ways, translations: vec![] }.fingerprint().expect("there are rules")
         };
         assert_eq!(way("ov-blue", true), way("ov-blue", true));

@@ -89,9 +89,15 @@ fn refusals(beside: &Beside) -> Result<()> {
     refused(with("wrong", &["--opt", "egress", "--internal"]), &["--internal", "-o egress"])?;
     with("wrong", &["--opt", "egress=false", "--internal"]).context("the control")?;
     // The host itself could not tell whom an address means.
-    beside.network_create(0, "near", "10.77.0.0/24", &["--opt", "egress"])?;
-    let container = run(beside, 0, "near", &["--network", "near"], &[BUSYBOX, "sleep", "1000000"]);
-    refused(container, &["do not get out by this host", "10.77.0.1", "choose another subnet"])?;
+    let near = beside.network_create(0, "near", "10.77.0.0/24", &["--opt", "egress"]);
+    refused(near, &["10.77.0.1", "choose another subnet"])?;
+    // A host that stops forwarding takes no new network with a way out.
+    let forward = |value| beside.lab.engine(0)?.netns.sysctl("net/ipv4/ip_forward", value);
+    let far = || beside.network_create(0, "far", "10.64.0.0/24", &["--opt", "egress"]);
+    forward("0")?;
+    refused(far(), &["does not forward IPv4", "net.ipv4.ip_forward=1"])?;
+    forward("1")?;
+    far().context("the control")?;
     // On the other host there is no network of Docker's yet, but the cluster has one without a way out.
     refused(beside.network_create(1, "red", "10.61.0.0/24", &["--opt", "egress"]), &["no way out"])?;
     beside.network_create(1, "red", "10.61.0.0/24", &[]).map(drop).context("the control")

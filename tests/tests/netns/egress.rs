@@ -1,7 +1,7 @@
 //! Containers that reach what is outside, by the host that they are on.
 
 use std::{
-    io,
+    fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     sync::mpsc,
     thread,
@@ -9,7 +9,10 @@ use std::{
 };
 
 use overlay_lab::{Lab, Netns, add_address, run};
-use overlay_tests::support::{BLUE, Drops, addresses, assert_connected, container, hosts, wait_for};
+use overlay_tests::{
+    raw::VXLAN,
+    support::{BLUE, Drops, addresses, assert_connected, container, hosts, wait_for},
+};
 
 /// A host of the underlay that is no node, and what is behind it.
 const OUTSIDE: [IpAddr; 2] =
@@ -120,6 +123,46 @@ fn containers_get_out_under_their_hosts_address_and_nobody_gets_in() {
     rule("-I DOCKER-USER -i ov-+ -j ACCEPT");
     rule("-I DOCKER-USER -o ov-+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT");
     ask(c1, SERVER[0]).expect("allowed");
+}
+
+/// Whether a datagram from a namespace arrives at a port in another. It is VXLAN of Docker's ingress network.
+fn arrives(from: &Netns, to: &Netns, at: SocketAddr) -> bool {
+    let server = to.enter(|| UdpSocket::bind(at)).expect("inside").expect("bound");
+    server.set_read_timeout(Some(AT_ONCE)).expect("set");
+    let any: IpAddr = if at.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
+    let client = from.enter(|| UdpSocket::bind((any, 0))).expect("inside").expect("bound");
+    client.send_to(&[8, 0, 0, 0, 0, 0x10, 0, 0], at).expect("sent");
+    server.recv(&mut [0; 8]).is_ok()
+}
+
+#[test]
+fn the_vxlan_port_and_the_hosts_services_are_closed_unless_allowed() {
+    let (mut lab, outside) = lab("egressallow");
+    for setting in ["net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"] {
+        lab.hosts[0].netns.sysctl(setting, "1").expect("set");
+    }
+    let own = [lab.hosts[0].vtep, Ipv6Addr::new(0xfd88, 0, 0, 0, 0, 0, 0, 1).into()];
+    for ip in own {
+        serve(&lab.hosts[0].netns, ip);
+    }
+    let c1 = &container(&lab, "c1").netns;
+    for (other, own) in OUTSIDE.into_iter().zip(own) {
+        wait_for("the control: another port", FOLLOWED, || arrives(c1, &outside, (other, VXLAN + 1).into()));
+        assert!(!arrives(c1, &outside, (other, VXLAN).into()), "VXLAN reaches {other}");
+        ask(c1, own).expect_err("a service of the host");
+    }
+    let host = &mut lab.hosts[0];
+    let config = fs::read_to_string(host.config()).expect("read");
+    fs::write(host.config(), format!("{config}[egress]\nallow = [{PORT}, \"{VXLAN}/udp\"]\n"))
+        .expect("written");
+    host.stop_agent().expect("stopped");
+    host.start_agent().expect("started");
+    let c1 = container(&lab, "c1");
+    for ((other, own), ip) in OUTSIDE.into_iter().zip(own).zip(&c1.ips) {
+        wait_for("allowed VXLAN", FOLLOWED, || arrives(&c1.netns, &outside, (other, VXLAN).into()));
+        assert_eq!(ask(&c1.netns, own).expect("allowed"), ip.to_string());
+        assert!(!arrives(&c1.netns, &lab.hosts[0].netns, (own, PORT).into()), "only TCP is allowed there");
+    }
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn device(network: u8) -> &'static str {
 fn way(network: u8, egress: bool, host: Option<Vec<IpAddr>>) -> Way {
     let subnets = [format!("10.9.{network}.0/24"), format!("fd09:{network}::/64")];
     let subnets = subnets.iter().map(|subnet| subnet.parse().expect("a subnet")).collect();
-    Way { device: device(network).to_owned(), subnets, egress, host, published: false, pods: false }
+    Way { device: device(network).to_owned(), subnets, egress, host, ..Way::default() }
 }
 
 /// Tells whoever connects who answers, and under which address he came, until the test ends.

@@ -197,6 +197,7 @@ fn a_network_that_only_hosts_are_in_is_deleted_on_every_node() {
         }
     };
     create(&lab, "green", "45", "10.2.0", &["--host"]);
+    lab.hosts[0].netns.sysctl("net/ipv4/ip_forward", "1").expect("set");
     create(&lab, "out", "46", "10.3.0", &["--gateway", "10.3.0.254", "--egress"]);
     all_have(&lab, 2);
     let container = Netns::new("ovt-hostgone-c1").expect("a namespace");
@@ -225,4 +226,44 @@ fn a_network_that_only_hosts_are_in_is_deleted_on_every_node() {
         let known = host.ask(&["network", "list"]).expect("a list");
         assert_eq!(known.as_array().map(Vec::len), Some(0), "{known}");
     }
+}
+
+#[test]
+fn a_network_that_hosts_cannot_serve_is_refused() {
+    let options = Options { engine: Engine::Gossip, ..Options::for_test("hostnot", 2).expect("options") };
+    let mut lab = Lab::new(&options).expect("a lab");
+    lab.start_agents().expect("agents");
+    let host = &lab.hosts[0];
+    let ask = |words: &str| run(host.overlay().args(words.split_whitespace()));
+    let made = || {
+        ["network", "publish"].map(|what| host.ask(&[what, "list"]).expect("a list").as_array().map(Vec::len))
+    };
+    let refused = |words: &str, why: &str| {
+        let before = made();
+        let said = ask(words).expect_err(words).to_string();
+        assert!(said.contains(why), "{said}");
+        assert_eq!(made(), before, "{words}");
+    };
+    let forward = |v4: &str, v6: &str| {
+        host.netns.sysctl("net/ipv4/ip_forward", v4).expect("set");
+        host.netns.sysctl("net/ipv6/conf/all/forwarding", v6).expect("set");
+    };
+    let out = "network create out --egress --subnet 10.2.0.0/24 --gateway 10.2.0.1 --subnet fd00:2::/64 --gateway fd00:2::1";
+    forward("0", "0");
+    refused(out, "host \"h1\" does not forward IPv4 and IPv6");
+    forward("1", "0");
+    refused(out, "run `sysctl net.ipv6.conf.all.forwarding=1`");
+    ask("network create four --egress --subnet 10.4.0.0/24 --gateway 10.4.0.1").expect("it needs no IPv6");
+    forward("1", "1");
+    ask(out).expect("the control");
+    ask(out).expect("a network does not overlap itself");
+
+    let twin = "network create twin --subnet 10.2.0.0/16 --gateway 10.2.0.1";
+    let overlap = "they take part in \"out\", which overlaps 10.2.0.0/16";
+    refused(&format!("{twin} --egress"), overlap);
+    refused(&format!("{twin} --host"), overlap);
+    ask(twin).expect("the control: hosts take no part");
+    ask("service add web --network twin --label web").expect("added");
+    refused("publish add 8080 web", overlap);
+    refused("network create near --host --subnet 10.88.0.0/16", "10.88.0.1, the address of node \"h1\"");
 }

@@ -31,6 +31,12 @@ pub(super) fn json() -> Value {
                 "settable": ["value"],
                 "value": ""
             },
+            {
+                "name": "EGRESS_ALLOW",
+                "description": "ports of this host that containers on egress networks may reach, like 53/udp,9100",
+                "settable": ["value"],
+                "value": ""
+            },
             { "name": "RUST_LOG", "description": "what is logged", "settable": ["value"], "value": "info" }
         ],
         // The engine's socket, which is another file each time the engine starts; the certificates of the swarm; the file

@@ -80,6 +80,7 @@ pub(super) async fn create(handle: &Handle, create: PublishedCreate) -> Answer<P
     let service = handle.service(create.service).await?.id;
     let service = service.parse().map_err(|_| Refusal::failed("a service without an ID; see the log"))?;
     let to = Published { service, port: target, managed: create.managed };
+    handle.0.lock().await.check_publishable(to.service.network())?;
     // Which node is asked does not matter to who manages services.
     if !to.managed {
         let check = handle.0.lock().await.check_port(at, &to);

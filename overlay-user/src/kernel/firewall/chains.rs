@@ -12,6 +12,7 @@ use super::{
     Rules, Translation, Way, outcome,
     rule::{End, Rule, State},
 };
+use crate::cluster::Protocol;
 
 /// The chain that decides of what goes to a container.
 const INWARD: &str = "inward";
@@ -99,17 +100,26 @@ fn input(ways: &[Way]) -> Vec<Rule> {
         addresses
             .map(|ip| Rule::new("the host in the network").comes_by(&way.device).destined_for(*ip).pass())
     });
+    let allowed = ways.iter().filter(|way| way.egress).flat_map(|way| {
+        way.allowed
+            .iter()
+            .map(|at| Rule::new("allowed").comes_by(&way.device).port(at.protocol, at.port).pass())
+    });
     let first = [known(), Rule::new("neighbours").discovers_neighbours().pass()];
     let others = ways.iter().map(|way| {
         let rule = Rule::new("the host elsewhere").comes_by(&way.device);
         if way.pods { rule.pass() } else { rule.drop_counted() }
     });
-    first.into_iter().chain(hosts).chain(others).collect()
+    first.into_iter().chain(hosts).chain(allowed).chain(others).collect()
 }
 
 /// What the host passes on.
 fn forward(ways: &[Way]) -> Vec<Rule> {
     let inward = ways.iter().map(|way| Rule::new("inward").leaves_by(&way.device).go_to(INWARD));
+    // `to_underlay` stops only our own VNIs. Other overlays share the port, Docker's ingress network for one.
+    let closed = ways.iter().filter(|way| way.egress).filter_map(|way| {
+        Some(Rule::new("VXLAN").comes_by(&way.device).port(Protocol::Udp, way.closed_port?).drop_counted())
+    });
     // What connection tracking does not follow would leave with the container's own address.
     let out = ways.iter().filter(|way| way.egress).flat_map(|way| {
         let rule = Rule::new("out").comes_by(&way.device).state(State::New);
@@ -119,7 +129,7 @@ fn forward(ways: &[Way]) -> Vec<Rule> {
     let returned =
         of_pods(ways).map(|way| Rule::new(TASK_OUTSIDE).comes_by(&way.device).state(State::New).pass());
     let others = ways.iter().map(|way| Rule::new("no way out").comes_by(&way.device).drop_counted());
-    [known()].into_iter().chain(inward).chain(out).chain(returned).chain(others).collect()
+    [known()].into_iter().chain(inward).chain(closed).chain(out).chain(returned).chain(others).collect()
 }
 
 /// What begins a connection to a container.
@@ -193,16 +203,13 @@ fn known() -> Rule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Protocol;
 
     fn way(egress: bool) -> Way {
         Way {
             device: "ov-blue".into(),
             subnets: vec!["10.1.0.0/24".parse().expect("a subnet")],
             egress,
-            host: None,
-            published: false,
-            pods: false,
+            ..Way::default()
         }
     }
 

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_lab::docker::{Container, DockerLab, SOON, until};
+use overlay_lab::docker::{BUSYBOX, Container, DockerLab, SOON, until};
 
 use super::{allow, interfaces, seen};
 use crate::{
     ours::{is_ours, rows},
+    outside::serve_web,
     story::{NET, older_swarm, swarm},
     vips::ANSWER,
 };
@@ -26,6 +27,26 @@ fn they_do_with_an_older_engine() -> Result<()> {
         return Ok(());
     }
     published(&older_swarm("hostmode20")?)
+}
+
+#[test]
+fn a_setting_opens_a_port_of_the_host() -> Result<()> {
+    if !is_ours("egress::swarm::a_setting_opens_a_port_of_the_host") {
+        return Ok(());
+    }
+    let lab = swarm("allow")?;
+    lab.network_create(NET, &["--opt", "egress"])?;
+    lab.service_create("service1", NET, &[], &[BUSYBOX, "sleep", "1000000"])?;
+    let task = lab.wait_tasks("service1", 1)?.remove(0);
+    let engine = lab.engine(task.host)?;
+    serve_web(&engine.netns, engine.address.into())?;
+    let url = format!("http://{}/", engine.address);
+    let page = || engine.exec(&task.id, &["timeout", "3", "wget", "-qO-", &url]);
+    page().err().context("a container reaches a service of its host")?;
+    engine.docker(&["plugin", "disable", "--force", &lab.driver])?;
+    engine.docker(&["plugin", "set", &lab.driver, "EGRESS_ALLOW=53/udp,80"])?;
+    engine.docker(&["plugin", "enable", &lab.driver])?;
+    until("the port is open", SOON, page).map(drop)
 }
 
 fn published(lab: &DockerLab) -> Result<()> {

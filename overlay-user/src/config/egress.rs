@@ -1,0 +1,54 @@
+//! `[egress]`: exceptions from the guards of the way out.
+
+use crate::{
+    cluster::{NodePort, Protocol},
+    util::{
+        document::{DocumentError, Table, Value},
+        words::quoted,
+    },
+};
+
+/// The most allowed ports. Each is a rule for each network.
+const MOST_PORTS: usize = 64;
+
+/// The way out of networks with `egress`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EgressSection {
+    /// The ports of this host that containers may reach. The VXLAN port is then open at other hosts, too.
+    pub allow: Vec<NodePort>,
+}
+
+impl EgressSection {
+    fn new(allow: Vec<NodePort>) -> Result<Self, String> {
+        if allow.len() > MOST_PORTS {
+            return Err(format!("{} ports are too many; list at most {MOST_PORTS}", allow.len()));
+        }
+        Ok(Self { allow })
+    }
+
+    /// Reads allowed ports that commas separate, as Docker's plugin is given them.
+    pub fn of_list(text: &str) -> Result<Self, String> {
+        let ports = text.split(',').map(str::trim).filter(|port| !port.is_empty());
+        Self::new(ports.map(port).collect::<Result<_, _>>()?)
+    }
+}
+
+pub(super) fn read(root: &Table<'_>) -> Result<EgressSection, DocumentError> {
+    let Some(egress) = root.table("egress")? else { return Ok(EgressSection::default()) };
+    egress.only(&["allow"])?;
+    let Some(value) = egress.get("allow") else { return Ok(EgressSection::default()) };
+    let allow = value.items()?.iter().map(read_port).collect::<Result<_, _>>()?;
+    EgressSection::new(allow).map_err(|why| value.error(&why))
+}
+
+fn read_port(value: &Value<'_>) -> Result<NodePort, DocumentError> {
+    if value.is_integer() {
+        return Ok(NodePort { port: value.integer(1, u16::MAX.into())? as u16, protocol: Protocol::Tcp });
+    }
+    port(value.string()?).map_err(|why| value.error(&why))
+}
+
+fn port(text: &str) -> Result<NodePort, String> {
+    let port = text.parse().ok();
+    port.ok_or_else(|| format!("{} is no port of TCP or UDP; write it like 8080 or 53/udp", quoted(text)))
+}
