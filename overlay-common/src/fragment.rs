@@ -12,6 +12,12 @@ pub const fn is_later_v4([high, low]: [u8; 2]) -> bool {
     high & 0x1f | low != 0
 }
 
+/// Whether a router may fragment the packet: "don't fragment" is not set.
+#[inline(always)]
+pub const fn is_allowed_v4([high, _]: [u8; 2]) -> bool {
+    high & 0x40 == 0
+}
+
 /// Whether more parts follow.
 #[inline(always)]
 pub const fn has_more_v4([high, _]: [u8; 2]) -> bool {

@@ -45,4 +45,4 @@ pub use crate::{
 };
 
 /// The version of the ABI between the kernel programs and the agent.
-pub const ABI_VERSION: u32 = if cfg!(feature = "abi-next") { 12 } else { 11 };
+pub const ABI_VERSION: u32 = if cfg!(feature = "abi-next") { 13 } else { 12 };

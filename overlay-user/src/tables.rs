@@ -282,6 +282,8 @@ pub struct Route {
     pub next: Option<MacAddr>,
     /// The mask of a block on the node of `next`, whose stations get packets directly; 0 for none.
     pub block: u16,
+    /// The MTU of the network, where it is smaller than that of the sender's.
+    pub mtu: Option<u16>,
 }
 
 /// A local endpoint as the guard of its veth knows it.

@@ -62,7 +62,9 @@ map_type! {
         /// The slice of that network.
         pub slice: Slice,
         /// Not 0 for a block of addresses on the node of `next`: the mask of `block_mac`.
-        pub block: u32,
+        pub block: u16,
+        /// The MTU of that network where it is smaller than the sender's; else 0.
+        pub mtu: u16,
     } size 32, align 4
 }
 

@@ -3,7 +3,7 @@
 use aya_ebpf::{bindings::__sk_buff, programs::TcContext};
 use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
-    DropReason, Ip16, MacAddr, copy,
+    DropReason, Ip16, MacAddr, copy, fragment,
     header::{Eth, ethertype},
     hop, icmp,
     map::{Fdb, Net, block_mac},
@@ -136,7 +136,7 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
     let flow = flow(family);
     let net = maps::net(vni).ok_or(DropReason::UnknownVni)?;
     let (mut vni, mut network) = (vni, Network { vni, slice: &net.slice });
-    let mut block = 0;
+    let (mut block, mut mtu) = (0, 0);
     let mac = match maps::neigh(network, to) {
         Ok(found) => found.0,
         Err(_) if back == 0 && net.flags & Net::PUBLISHED != 0 => return Ok(GUEST),
@@ -145,7 +145,7 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
             let Some(route) = maps::route(vni, to) else {
                 return Ok(told(DropReason::NotRouted, icmp::Error::NoRoute));
             };
-            (vni, gateway, block) = (route.vni, route.gateway, route.block as u16);
+            (vni, gateway, block, mtu) = (route.vni, route.gateway, route.block, route.mtu);
             network = Network::behind(route);
             match maps::neigh(network, to) {
                 _ if route.next.is_unicast() => route.next,
@@ -163,7 +163,7 @@ fn step(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, back: u64) -> 
     }
     // A guest's node may be gone.
     let fdb = maps::fdb(network, mac).unwrap_or(Fdb::NONE);
-    match room(&pkt, vni, fdb, &flow)? {
+    match room(&pkt, vni, mtu, fdb, &flow)? {
         Room::Enough => {}
         Room::UpTo(mtu) => return Ok(told(DropReason::TooBig, icmp::Error::TooBig(mtu))),
         Room::Nowhere => return Ok(told(DropReason::NotRouted, icmp::Error::NoHost)),
@@ -201,18 +201,36 @@ pub(super) enum Room {
     Nowhere,
 }
 
-/// Whether the way to a station can carry a packet.
+/// Whether the way to a station can carry a packet; `limit` is `Route::mtu`.
+///
+/// Programs cannot fragment. A packet that a router would fragment for the station's network arrives whole instead, as its
+/// receiver would have put it together.
 #[inline(always)]
-pub(super) fn room(pkt: &Packet<'_>, vni: u32, fdb: Fdb, flow: &Flow) -> Result<Room, DropReason> {
+pub(super) fn room(
+    pkt: &Packet<'_>,
+    vni: u32,
+    limit: u16,
+    fdb: Fdb,
+    flow: &Flow,
+) -> Result<Room, DropReason> {
     match fdb.delivery() {
-        Fdb::PEER => Ok(helpers::exceeded_mtu(pkt, fdb.to()).map_or(Room::Enough, Room::UpTo)),
+        Fdb::PEER => Ok(match helpers::exceeded_mtu(pkt, fdb.to()) {
+            Some(mtu) if !may_fragment(pkt, flow) => Room::UpTo(mtu),
+            _ => Room::Enough,
+        }),
         Fdb::UNDERLAY => {
             let vtep = maps::vtep(fdb.to())?;
-            let (_, mtu) = By::to(vtep, vni, fdb)?;
+            let (_, way) = By::to(vtep, vni, fdb)?;
+            let mtu = if limit == 0 || may_fragment(pkt, flow) { way } else { way.min(limit) };
             Ok(if encap::fits(pkt, flow, mtu) { Room::Enough } else { Room::UpTo(mtu) })
         }
         _ => Ok(Room::Nowhere),
     }
+}
+
+#[inline(always)]
+fn may_fragment(pkt: &Packet<'_>, flow: &Flow) -> bool {
+    flow.family == Family::V4 && pkt.at::<Ipv4Hdr>(ETH).is_ok_and(|ip| fragment::is_allowed_v4(ip.frags))
 }
 
 #[inline(always)]

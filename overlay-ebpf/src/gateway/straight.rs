@@ -61,7 +61,7 @@ fn find(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, given: u64) ->
         if MacAddr::of_link_local(to).is_some() {
             return None;
         }
-        (block_mac(route.next.word(), route.block as u16, to), maps::fdb(network, route.next).ok()?)
+        (block_mac(route.next.word(), route.block, to), maps::fdb(network, route.next).ok()?)
     } else if given & SERVED != 0 && maps::net(vni)?.flags & Net::PUBLISHED != 0 {
         // It may answer a guest, and then goes back the way that he came.
         return None;
@@ -80,7 +80,7 @@ fn find(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, given: u64) ->
     if is_special {
         return None;
     }
-    let Ok(Room::Enough) = steps::room(&pkt, route.vni, fdb, &flow(family)) else { return None };
+    let Ok(Room::Enough) = steps::room(&pkt, route.vni, route.mtu, fdb, &flow(family)) else { return None };
     steps::send_on(pkt, family, (route.block == 0).then_some(&route.gateway), &MacAddr::of_word(mac)).ok()?;
     Some(onward::word(route.vni, fdb))
 }

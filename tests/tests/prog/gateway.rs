@@ -59,6 +59,7 @@ fn kernel() -> Kernel {
                     next: MacAddr::ZERO,
                     slice: Slice::NONE,
                     block: 0,
+                    mtu: 0,
                 },
                 0,
             )
@@ -203,7 +204,8 @@ fn an_error_is_answered_by_none_and_what_is_not_ip_has_no_way() {
 fn a_default_route_leads_packets_of_its_own_family_only() {
     let mut kernel = kernel();
     let key = Key::new(RouteKey::prefix(0), RouteKey::new(VNI, IpAddr::from(Ipv6Addr::UNSPECIFIED).into()));
-    let out = Route { vni: VNI, gateway: GATEWAY.mac, next: REMOTE.mac, slice: Slice::NONE, block: 0 };
+    let out =
+        Route { vni: VNI, gateway: GATEWAY.mac, next: REMOTE.mac, slice: Slice::NONE, block: 0, mtu: 0 };
     kernel.routes.insert(&key, out, 0).expect("ROUTES");
     let [four, six] = datagrams(&station(3, 3), 64, 200).map(|frame| kernel.run(Hook::FromContainer, &frame));
     assert_eq!(read(&six.frame).inner[..6], REMOTE.mac.octets());

@@ -46,7 +46,8 @@ fn kernel(is_host: bool) -> Kernel {
     kernel.set_fdb(VNI, GATEWAY.mac, Fdb::gateway().with_flags(Fdb::SERVICES));
     kernel.set_fdb(VNI, HOST.mac, Fdb::remote(0, Fdb::SERVICES));
     for (ip, len) in [(IpAddr::from(pod(0).v4), 24), (pod(0).v6.into(), 64)] {
-        let route = Route { vni: VNI, gateway: GATEWAY.mac, next: HOST.mac, slice: Slice::NONE, block: 255 };
+        let route =
+            Route { vni: VNI, gateway: GATEWAY.mac, next: HOST.mac, slice: Slice::NONE, block: 255, mtu: 0 };
         kernel
             .routes
             .insert(&Key::new(RouteKey::prefix(len), RouteKey::new(VNI, ip.into())), route, 0)

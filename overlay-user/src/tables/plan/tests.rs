@@ -59,7 +59,10 @@ fn port(number: u32, source: u8) -> Port {
 fn routes<'n>(pairs: impl Iterator<Item = &'n (u32, u8)>) -> BTreeMap<(Vni, IpNet), Route> {
     let route = |(from, to): &(u32, u8)| {
         let subnet = IpNet::new_assert([10, *to, 0, 0].into(), 16);
-        ((vni(*from), subnet), Route { vni: vni(u32::from(*to)), gateway: mac(*to), next: None, block: 0 })
+        (
+            (vni(*from), subnet),
+            Route { vni: vni(u32::from(*to)), gateway: mac(*to), next: None, block: 0, mtu: None },
+        )
     };
     pairs.map(route).collect()
 }

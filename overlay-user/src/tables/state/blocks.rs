@@ -12,7 +12,7 @@ impl Tables {
     pub(super) fn add_blocks(&mut self, network: &Network, blocks: &PodBlocks) {
         let (vni, Some(gateway)) = (network.vni, network.gateway_mac()) else { return };
         for (subnet, host, block) in blocks.others() {
-            self.routes.insert((vni, subnet), Route { vni, gateway, next: Some(host), block });
+            self.routes.insert((vni, subnet), Route { vni, gateway, next: Some(host), block, mtu: None });
         }
     }
 

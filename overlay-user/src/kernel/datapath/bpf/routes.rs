@@ -44,9 +44,12 @@ impl Maps {
         self.routes.insert(&key(vni, subnet), value, 0).map_err(full_or_failed(NAME))
     }
 
-    fn route_value(&self, Route { vni, gateway, next, block }: Route) -> Result<map::Route, DatapathError> {
+    fn route_value(
+        &self,
+        Route { vni, gateway, next, block, mtu }: Route,
+    ) -> Result<map::Route, DatapathError> {
         let (next, slice) = (next.unwrap_or(MacAddr::ZERO), self.net(vni)?.slice);
-        Ok(map::Route { vni: vni.get(), gateway, next, slice, block: block.into() })
+        Ok(map::Route { vni: vni.get(), gateway, next, slice, block, mtu: mtu.unwrap_or(0) })
     }
 
     /// What an entry says, if an agent would write it so.
@@ -84,8 +87,9 @@ fn back(found: &Key<RouteKey>, stored: map::Route) -> Option<((Vni, IpNet), Rout
     let (vni, ip, len) = found.data().parts(found.prefix_len());
     let from = (Vni::new(vni).ok()?, IpNet::new(ip, len).ok()?);
     let next = Some(stored.next).filter(|mac| *mac != MacAddr::ZERO);
+    let mtu = Some(stored.mtu).filter(|mtu| *mtu != 0);
     let route =
-        Route { vni: Vni::new(stored.vni).ok()?, gateway: stored.gateway, next, block: stored.block as u16 };
+        Route { vni: Vni::new(stored.vni).ok()?, gateway: stored.gateway, next, block: stored.block, mtu };
     let again = key(from.0, from.1);
     let is_own = again.prefix_len() == found.prefix_len() && again.data() == found.data();
     is_own.then_some((from, route))
