@@ -4,13 +4,15 @@
 
 use std::fmt::Write as _;
 
+use ipnet::IpNet;
+
 use super::{Shared, bindings::Binding, core::Agent, endpoints::behind, registry, wanted};
 use crate::{
     api::{
         server::{Answer, Refusal},
         types::EndpointAdd,
     },
-    cluster::{Endpoint, EndpointId, Wanted},
+    cluster::{Endpoint, EndpointId, Network, Wanted},
     gossip::Gossip,
     kernel::{
         netlink::{
@@ -167,12 +169,30 @@ impl Agent {
         if add.host {
             self.check_host(network)?;
         }
+        Ok(self.spec(endpoint, network, mtu, add))
+    }
+
+    /// The veth that this host's interface of an endpoint was made as; none for a container's.
+    pub(super) fn host_spec(&self, id: &EndpointId) -> Option<VethSpec> {
+        let (cluster, binding) =
+            (self.state.cluster()?, self.bindings.get(id).filter(|binding| binding.is_host())?);
+        let add = EndpointAdd { host: true, ifname: binding.ifname.clone(), ..EndpointAdd::default() };
+        let (endpoint, network) = (cluster.endpoints.get(id)?, cluster.networks.get(id.network())?);
+        Some(self.spec(endpoint, network, self.state.mtu(&network.name)?, &add))
+    }
+
+    fn spec(&self, endpoint: &Endpoint, network: &Network, mtu: u16, add: &EndpointAdd) -> VethSpec {
+        let id = &endpoint.id();
+        // An address brings the route to its subnet. A host needs those to the other subnets, too.
+        let needs_route = |subnet: &&IpNet| {
+            (add.host || endpoint.ips.is_empty()) && !endpoint.ips.iter().any(|ip| subnet.contains(ip))
+        };
         let ifname = if add.host && add.ifname.is_empty() {
             format!("{HOST_PREFIX}-{}", network.vni)
         } else {
             add.ifname.clone()
         };
-        Ok(VethSpec {
+        VethSpec {
             // A netkit device hands its packets to another namespace.
             pair: if add.host { Pair::Veth } else { self.pair },
             host_name: veth::host_ifname(id),
@@ -185,11 +205,10 @@ impl Agent {
             } else {
                 network.gateways.clone()
             },
-            // A host that only lets containers out has no address there, and so no route by one.
-            subnets: if endpoint.ips.is_empty() { network.subnets.clone() } else { Vec::new() },
+            subnets: network.subnets.iter().filter(needs_route).copied().collect(),
             mtu,
             hand_over: add.hand_over,
-        })
+        }
     }
 
     /// Installs the port of a new veth.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::core::Agent;
 use crate::{
+    cluster::EndpointId,
     kernel::netlink::{headroom::BRIDGE, links::Link, socket::RtnlError, veth::Pair},
     tables::{Anchors, Ifindex},
 };
@@ -63,7 +64,32 @@ impl Agent {
             let name = links.get(&ifindex).map_or("", |link| &link.name);
             self.reconciler.findings.repaired("veth", format!("{name}: address {ip}"));
         }
-        Ok(())
+        self.audit_interfaces(&links, &bound).await
+    }
+
+    /// Repairs this host's own interfaces in networks. The error is the first.
+    async fn audit_interfaces(
+        &mut self,
+        links: &BTreeMap<Ifindex, Link>,
+        bound: &[(EndpointId, Ifindex)],
+    ) -> Result<(), String> {
+        let mut result = Ok(());
+        for (id, port) in bound {
+            let Some(spec) = self.host_spec(id) else { continue };
+            // A peer's index may be of another namespace, so both ends must agree.
+            let end = links.get(port).and_then(|port| links.get(&port.peer?));
+            let Some(end) = end.filter(|end| end.peer == Some(*port)) else { continue };
+            let name = &spec.container_name;
+            match self.host.restore_interface(end, &spec).await {
+                Ok(altered) => {
+                    for what in altered {
+                        self.reconciler.findings.repaired("veth", format!("{name}: {what}"));
+                    }
+                }
+                Err(error) => result = result.and(Err(format!("{name}: {error}"))),
+            }
+        }
+        result
     }
 
     /// The bridge that gives headroom, set down if another set it up; none where no veth needs it or it cannot be made.

@@ -1,10 +1,10 @@
 //! A network's gateway: each host is it for its own containers, and sends packets on to networks that are joined.
 
-use std::{net::IpAddr, time::Duration};
+use std::{fmt::Write as _, net::IpAddr, time::Duration};
 
 use overlay_lab::{Container, Lab, run};
 use overlay_tests::support::{
-    BLUE, addresses, assert_connected, container, echo, hosts, is_told, start, wait_for,
+    BLUE, addresses, assert_connected, container, echo, hosts, is_told, links, start, wait_for,
 };
 
 const GREEN: &str = "green";
@@ -128,4 +128,47 @@ fn joined_networks_need_no_host_that_has_both() {
     start(&mut lab);
     assert_connected(container(&lab, "b1"), container(&lab, "g2"));
     assert_connected(container(&lab, "g2"), container(&lab, "b1"));
+}
+
+#[test]
+fn a_joined_network_keeps_its_smaller_mtu() {
+    const SMALL: usize = 1300;
+    let mut lab = two_networks("smaller");
+    let green = lab.cluster.networks.iter_mut().find(|network| network.name == GREEN).expect("declared");
+    writeln!(green.options, "mtu = {SMALL}").expect("written");
+    join(&mut lab);
+    let from = &container(&lab, "b1").netns;
+    for to in ["g1", "g2"].map(|name| container(&lab, name)) {
+        wait_for("the MTU", FOLLOWED, || links(&to.netns)["eth0"]["mtu"] == SMALL);
+        let said = echo(from, to.ips[0], MTU, false);
+        assert!(said.contains(" 1 received"), "IPv4 without DF: {said}");
+        for ip in &to.ips {
+            assert!(echo(from, *ip, SMALL, true).contains(" 1 received"), "the control: {ip}");
+            assert!(is_told(&echo(from, *ip, SMALL + 1, true), SMALL), "{ip}");
+        }
+    }
+}
+
+#[test]
+fn containers_of_every_subnet_have_a_gateway_and_reach_their_hosts() {
+    let mut lab = hosts("subnets", 2);
+    let subnets = ["10.2.0.0/24", "10.3.0.0/24", "10.4.0.0/24", "fd00:2::/64", "fd00:3::/64", "fd00:4::/64"];
+    lab.declare_network(GREEN, 45, &subnets);
+    // The third subnet of each family has no gateway of its own.
+    lab.cluster.networks.last_mut().expect("declared").options =
+        "host = true\ngateways = [\"10.2.0.254\", \"10.3.0.254\", \"fd00:2::fe\", \"fd00:3::fe\"]\n"
+            .to_owned();
+    for (host, subnet) in [(0, 2), (1, 3), (0, 4)] {
+        let ips = [[10, subnet, 0, 1].into(), format!("fd00:{subnet}::1").parse().expect("an address")];
+        lab.declare_container(host, GREEN, &format!("c{subnet}"), &ips).expect("declared");
+    }
+    start(&mut lab);
+    for (name, gateway, other) in
+        [("c2", "10.2.0.254", "c3"), ("c3", "10.3.0.254", "c4"), ("c4", "10.2.0.254", "c2")]
+    {
+        let route = container(&lab, name).netns.ip("route show default").expect("a route");
+        assert!(route.starts_with(&format!("default via {gateway} ")), "{name}: {route}");
+        assert_connected(container(&lab, name), container(&lab, other));
+    }
+    crate::host::all_take_part(&lab, 45);
 }

@@ -151,6 +151,32 @@ fn every_host_takes_part_where_the_network_says_so() {
 }
 
 #[test]
+fn an_altered_interface_is_put_back() {
+    let lab = lab("hostmend");
+    let host = &lab.hosts[0];
+    add(host, BLUE, "host-h1").expect("added");
+    let audit = || host.status().expect("an answer")["audit"].clone();
+    let (limit, before) = (Duration::from_secs(20), audit());
+    wait_for("an audit", limit, || audit()["runs"] != before["runs"]);
+    assert!(!host.log().contains("ov-42: "), "the control: nothing is repaired that nobody altered");
+    for commands in [
+        &["route del 10.1.0.0/24", "route del fd00:1::/64"][..],
+        &["address flush dev ov-42"],
+        &["link set ov-42 down", "link set ov-42 name other address 02:00:00:00:00:01"],
+    ] {
+        host.hold_agent(true).expect("held");
+        for command in commands {
+            host.netns.ip(command).expect("altered");
+        }
+        assert!(!host.netns.ping(addresses(2)[0]), "{commands:?}");
+        host.hold_agent(false).expect("free");
+        wait_for(commands[0], limit, || reach(&lab, 0, 11, "c2") == [true; 4]);
+    }
+    assert_eq!(own_addresses(host, 42), addresses(11));
+    assert!(host.log().contains("ov-42: route to 10.1.0.0/24 deleted"), "{}", host.log());
+}
+
+#[test]
 fn hosts_of_a_token_take_part_too() {
     let options = Options { engine: Engine::Gossip, ..Options::for_test("hosttoken", 2).expect("options") };
     let mut lab = Lab::new(&options).expect("a lab");
@@ -265,5 +291,6 @@ fn a_network_that_hosts_cannot_serve_is_refused() {
     ask(twin).expect("the control: hosts take no part");
     ask("service add web --network twin --label web").expect("added");
     refused("publish add 8080 web", overlap);
+    refused("network create near --host --subnet 10.88.0.96/28", "it overlaps 10.88.0.0/24");
     refused("network create near --host --subnet 10.88.0.0/16", "10.88.0.1, the address of node \"h1\"");
 }

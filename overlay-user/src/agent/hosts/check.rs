@@ -72,6 +72,12 @@ impl Agent {
                 return refused(format!("it contains {vtep}, the address of node {}", quoted(&node.name)));
             }
         }
+        let mut lans = self.state.underlay().into_iter().flat_map(|underlay| &underlay.lans);
+        if let Some(lan) =
+            lans.find(|lan| subnets.iter().any(|subnet| subnet.contains(*lan) || lan.contains(subnet)))
+        {
+            return refused(format!("it overlaps {lan}, this host's own network"));
+        }
         let others = cluster.networks.values().filter(|other| cluster.has_hosts(other));
         match overlap(name, subnets, others.chain(self.host_networks())) {
             Some((other, subnet)) => {

@@ -4,6 +4,7 @@
 mod addresses;
 mod error;
 pub(super) mod host_end;
+mod interface;
 pub(super) mod pair;
 mod routes;
 

@@ -13,11 +13,17 @@ use netlink_packet_route::{
 };
 use rustix::io::Errno;
 
-/// Sets the addresses of `spec`, and the link-local one of its MAC address, all without asking for duplicates.
-pub(super) async fn add_addresses(rtnl: &Rtnl, ifindex: Ifindex, spec: &VethSpec) -> Result<(), VethError> {
+/// Sets the addresses of `spec`, and the link-local one of its MAC address, all without asking for duplicates. Tells
+/// which were missing.
+pub(super) async fn add_addresses(
+    rtnl: &Rtnl,
+    ifindex: Ifindex,
+    spec: &VethSpec,
+) -> Result<Vec<IpNet>, VethError> {
+    let mut missing = Vec::new();
     for ip in &spec.ips {
         match add_address(rtnl, ifindex, *ip).await {
-            Ok(()) => {}
+            Ok(added) => missing.extend(added),
             Err(error) if ip.addr().is_ipv6() && error.errno().is_some_and(is_ipv6_off) => {
                 return Err(VethError::Ipv6Off(*ip));
             }
@@ -29,17 +35,18 @@ pub(super) async fn add_addresses(rtnl: &Rtnl, ifindex: Ifindex, spec: &VethSpec
         // Where no IPv6 address was asked for, the endpoint does without.
         Err(error) if error.errno().is_some_and(is_ipv6_off) || spec.mtu < MIN_IPV6_MTU => {
             tracing::debug!(%error, "the endpoint has no link-local address");
-            Ok(())
         }
-        result => result.map_err(failed("set the container's link-local address")),
+        result => missing.extend(result.map_err(failed("set the container's link-local address"))?),
     }
+    Ok(missing)
 }
 
 pub(super) fn is_ipv6_off(errno: Errno) -> bool {
     matches!(errno, Errno::ACCESS | Errno::AFNOSUPPORT | Errno::OPNOTSUPP)
 }
 
-async fn add_address(rtnl: &Rtnl, ifindex: Ifindex, ip: IpNet) -> Result<(), RtnlError> {
+/// Sets an address, and returns it if it is new.
+async fn add_address(rtnl: &Rtnl, ifindex: Ifindex, ip: IpNet) -> Result<Option<IpNet>, RtnlError> {
     let mut message = AddressMessage::default();
     message.header.index = ifindex.0;
     message.header.prefix_len = ip.prefix_len();
@@ -63,7 +70,7 @@ async fn add_address(rtnl: &Rtnl, ifindex: Ifindex, ip: IpNet) -> Result<(), Rtn
         }
     }
     match rtnl.request(RouteNetlinkMessage::NewAddress(message), Verb::Create).await {
-        Err(error) if error.errno() == Some(Errno::EXIST) => Ok(()),
-        result => result.map(|_| ()),
+        Err(error) if error.errno() == Some(Errno::EXIST) => Ok(None),
+        result => result.map(|_| Some(ip)),
     }
 }

@@ -48,7 +48,7 @@ impl Host {
         Ok(altered)
     }
 
-    async fn set_mac(&self, ifindex: Ifindex, mac: MacAddr) -> Result<(), VethError> {
+    pub(super) async fn set_mac(&self, ifindex: Ifindex, mac: MacAddr) -> Result<(), VethError> {
         let mut message = LinkMessage::default();
         message.header.index = ifindex.0;
         message.attributes.push(LinkAttribute::Address(mac.octets().to_vec()));

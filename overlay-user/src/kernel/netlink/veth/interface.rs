@@ -1,0 +1,44 @@
+//! The host's own interface in a network. Network managers remove addresses and routes that they do not know.
+
+use netlink_packet_route::{
+    RouteNetlinkMessage,
+    link::{LinkAttribute, LinkMessage},
+};
+
+use super::{
+    super::{Host, links::Link, socket::Verb},
+    VethError, VethSpec,
+    addresses::add_addresses,
+    error::failed,
+    link_up,
+    routes::restore_subnet_routes,
+};
+
+impl Host {
+    /// Gives the interface back what it was made with; tells what had been altered. Addresses and routes of others stay.
+    pub async fn restore_interface(&self, link: &Link, spec: &VethSpec) -> Result<Vec<String>, VethError> {
+        let mut altered = Vec::new();
+        // The packet filter knows it by its name.
+        if link.name != spec.container_name {
+            let mut message = LinkMessage::default();
+            message.header.index = link.ifindex.0;
+            message.attributes.push(LinkAttribute::IfName(spec.container_name.clone()));
+            let renamed = self.rtnl.request(RouteNetlinkMessage::SetLink(message), Verb::Plain).await;
+            renamed.map_err(failed("give the host's interface its name back"))?;
+            altered.push(format!("renamed to {}", link.name));
+        }
+        if link.mac != Some(spec.mac) {
+            self.set_mac(link.ifindex, spec.mac).await?;
+            altered.push("MAC address".to_owned());
+        }
+        if !link.up {
+            link_up(&self.rtnl, link.ifindex, false).await.map_err(failed("set the host's interface up"))?;
+            altered.push("down".to_owned());
+        }
+        let addresses = add_addresses(&self.rtnl, link.ifindex, spec).await?;
+        altered.extend(addresses.iter().map(|ip| format!("address {ip} deleted")));
+        let routes = restore_subnet_routes(&self.rtnl, link.ifindex, spec).await?;
+        altered.extend(routes.iter().map(|subnet| format!("route to {subnet} deleted")));
+        Ok(altered)
+    }
+}
