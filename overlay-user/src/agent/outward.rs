@@ -151,6 +151,27 @@ impl Agent {
                     format!("this host does not forward {family}, so the containers of {networks} {what}");
                 self.health.report("not_forwarding", message, &format!("sysctl {setting}"));
             }
+            None => self.note_device_forwarding(v4),
+        }
+    }
+
+    /// IPv4 has a switch for each device, too. A new device takes it from `conf/default`.
+    fn note_device_forwarding(&mut self, v4: bool) {
+        let ways = self
+            .filter
+            .iter()
+            .flat_map(|rules| &rules.ways)
+            .filter(|way| v4 && (way.egress || way.published));
+        let setting = |way: &Way| format!("net/ipv4/conf/{}/forwarding", way.device);
+        let is_off = |way: &&Way| {
+            fs::read_to_string(format!("/proc/sys/{}", setting(way))).is_ok_and(|value| value.trim() == "0")
+        };
+        match ways.filter(|way| way.subnets.iter().any(|subnet| subnet.addr().is_ipv4())).find(is_off) {
+            Some(way) => {
+                let message =
+                    format!("this host does not forward IPv4 from {}, so nothing gets out by it", way.device);
+                self.health.report("not_forwarding", message, &format!("sysctl {}=1", setting(way)));
+            }
             None => self.health.clear("not_forwarding"),
         }
     }

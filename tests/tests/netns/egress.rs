@@ -102,6 +102,10 @@ fn containers_get_out_under_their_hosts_address_and_nobody_gets_in() {
             assert!(netns.ping(server));
         }
     }
+    let device = "net/ipv4/conf/ov-42/forwarding";
+    lab.hosts[0].netns.sysctl(device, "0").expect("set");
+    wait_for("the device's problem", FOLLOWED, || told().contains(device));
+    lab.hosts[0].netns.sysctl(device, "1").expect("set");
     wait_for("no problem", FOLLOWED, || told() == "[]");
     assert_connected(container(&lab, "c1"), container(&lab, "c2"));
     assert!(ask(&outside, lab.hosts[0].vtep).is_ok(), "the control: the host's own service answers");
