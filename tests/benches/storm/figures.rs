@@ -8,6 +8,10 @@ use overlay_lab::{Lab, aligned};
 
 use crate::sender::{Sender, Storm};
 
+/// Places in a round: the part without a storm, and that beside `Storm::Unheard`.
+const ALONE: usize = 0;
+const CONTROL: usize = 1;
+
 /// What others reach beside a storm, in a second, and what that does in a second.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Part {
@@ -47,12 +51,16 @@ impl Used {
 }
 
 /// The table: a line for each storm, with what is left of the rates without one, as the median of the rounds.
+///
+/// The first storm is the control: nothing of it is copied, so it costs only the CPU that its sender takes.
 pub(crate) fn lines(rounds: &[Vec<Part>]) -> Vec<String> {
     let head = [
         "beside a storm of",
         "TCP stream",
         "95 % confidence",
         "TCP request/response",
+        "95 % confidence",
+        "of that beside the first",
         "95 % confidence",
         "sent, 1/s",
         "taken by the third host, 1/s",
@@ -61,19 +69,21 @@ pub(crate) fn lines(rounds: &[Vec<Part>]) -> Vec<String> {
     ];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for (place, storm) in Storm::ALL.into_iter().enumerate() {
-        let of = |value: &dyn Fn(&Part, &Part) -> f64| {
-            let rounds: Vec<f64> = rounds.iter().map(|parts| value(&parts[place + 1], &parts[0])).collect();
+        let of = |value: &dyn Fn(&Part, &[Part]) -> f64| {
+            let rounds: Vec<f64> = rounds.iter().map(|parts| value(&parts[place + 1], parts)).collect();
             Summary::of(&rounds)
         };
-        let ratio = |value: fn(&Part) -> f64| {
-            let summary = of(&|beside, alone| value(beside) / value(alone));
+        let ratio = |base: usize, value: fn(&Part) -> f64| {
+            let summary = of(&|beside, round| value(beside) / value(&round[base]));
             summary.map_or(["-".to_owned(), "-".to_owned()], |summary| {
                 let [low, high] = summary.confidence;
                 [format!("{:.3}", summary.median), format!("{low:.3}-{high:.3}")]
             })
         };
         let mut row = vec![storm.name().to_owned()];
-        row.extend(ratio(|part| part.stream).into_iter().chain(ratio(|part| part.requests)));
+        row.extend(ratio(ALONE, |part| part.stream));
+        row.extend(ratio(ALONE, |part| part.requests));
+        row.extend(ratio(CONTROL, |part| part.requests));
         let mut tell = |digits: usize, value: fn([f64; 4]) -> f64| {
             let summary = of(&|part, _| value(part.used));
             row.push(summary.map_or("-".to_owned(), |summary| format!("{:.digits$}", summary.median)));
