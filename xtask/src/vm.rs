@@ -36,7 +36,8 @@ const RUNS: [&str; 3] = [
 /// The same with `--full`.
 const FULL: [&str; 3] = [
     "prog --test-threads=1",
-    "netns --test-threads=1 restart:: mtu:: stream:: cards:: pairs:: clsact:: connectivity:: contract:: lifecycle::",
+    "netns --test-threads=1 restart:: mtu:: stream:: cards:: pairs:: clsact:: connectivity:: contract:: lifecycle:: \
+     gateway::a_joined host::a_host_reaches multicast::who_joins",
     "peer --test-threads=1 cold::",
 ];
 /// The kernels that encrypted networks are tested on, and the tests of each.
