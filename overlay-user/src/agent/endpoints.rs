@@ -65,9 +65,7 @@ impl Agent {
             unbound.filter_map(|(id, _)| Some((id.clone(), there(&veth::host_ifname(id))?))).collect();
         for (id, link) in found {
             tracing::warn!(endpoint = %id, "its interface is here, its namespace is not known any more");
-            let is_host = link
-                .peer
-                .is_some_and(|peer| links.get(&peer).is_some_and(|end| end.peer == Some(link.ifindex)));
+            let is_host = link.peer_among(&links).is_some();
             self.take_up(id, link, is_host);
         }
         Ok(())

@@ -76,9 +76,7 @@ impl Agent {
         let mut result = Ok(());
         for (id, port) in bound {
             let Some(spec) = self.host_spec(id) else { continue };
-            // A peer's index may be of another namespace, so both ends must agree.
-            let end = links.get(port).and_then(|port| links.get(&port.peer?));
-            let Some(end) = end.filter(|end| end.peer == Some(*port)) else { continue };
+            let Some(end) = links.get(port).and_then(|port| port.peer_among(links)) else { continue };
             let name = &spec.container_name;
             match self.host.restore_interface(end, &spec).await {
                 Ok(altered) => {

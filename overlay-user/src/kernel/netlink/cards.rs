@@ -52,9 +52,8 @@ pub(super) fn cards(
             kind => kind == underlay.kind.as_deref() || kind.is_some_and(|kind| OVER_CARDS.contains(&kind)),
         };
         let has_address = || addresses.iter().any(|own| own.ifindex == link.ifindex && own.primary);
-        // The host's interface in one of our networks. A peer's index may be of another namespace, so both ends must agree.
-        let peer = link.peer.and_then(|peer| links.get(&peer));
-        let is_inside = peer.is_some_and(|peer| is_ours(peer) && peer.peer == Some(link.ifindex));
+        // The host's interface in one of our networks.
+        let is_inside = link.peer_among(links).is_some_and(is_ours);
         link.up && is_kind && !is_inside && link.controller.is_none() && has_address()
     };
     let cards = links.values().filter(|link| link.ifindex == underlay.ifindex || is_card(link));

@@ -63,6 +63,11 @@ pub struct Vxlan {
 }
 
 impl Link {
+    /// Its peer, if that is in the same namespace. A peer's index may be of another, so both ends must agree.
+    pub fn peer_among<'a>(&self, links: &'a BTreeMap<Ifindex, Self>) -> Option<&'a Self> {
+        links.get(&self.peer?).filter(|peer| peer.peer == Some(self.ifindex))
+    }
+
     /// What pair of devices it is an end of; none where it is of none.
     pub fn pair(&self) -> Option<Pair> {
         Pair::of_kind(self.kind.as_deref())
