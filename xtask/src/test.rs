@@ -40,7 +40,7 @@ pub(crate) struct Options {
     /// Tiers fuzz and decoders: total duration [default: about 1].
     #[arg(long, value_name = "N", conflicts_with = "full", value_parser = clap::value_parser!(u64).range(1..=1440))]
     minutes: Option<u64>,
-    /// Tier fuzz: the random seed [default: the time]. Tier sim: the first seed.
+    /// Tier fuzz: the random seed [default: the time]. Tiers sim and kube-proxy: the first seed.
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
     /// Tier sim: the number of clusters to simulate [default: 1000].
@@ -77,7 +77,7 @@ impl Options {
     fn validate(&self) -> Result<()> {
         let options: [(&str, bool, &[Tier]); 7] = [
             ("--minutes", self.minutes.is_some(), &[Tier::Fuzz, Tier::Decoders]),
-            ("--seed", self.seed.is_some(), &[Tier::Fuzz, Tier::Sim]),
+            ("--seed", self.seed.is_some(), &[Tier::Fuzz, Tier::Sim, Tier::KubeProxy]),
             ("--seeds", self.seeds.is_some(), &[Tier::Sim]),
             ("--accept", self.accept, &[Tier::Vm]),
             ("--services", self.services, &[Tier::Vm]),
@@ -95,6 +95,9 @@ impl Options {
 
     /// Arguments for the tiers that have a command line of their own.
     fn arguments(&self, tier: Tier) -> Vec<String> {
+        if tier == Tier::KubeProxy {
+            return Vec::new();
+        }
         let seeds = if tier == Tier::Sim && self.rest { Some(selection::CI_SEEDS) } else { self.seeds };
         let numbers = [("--minutes", self.minutes), ("--seed", self.seed), ("--seeds", seeds)];
         let numbers =
@@ -158,7 +161,10 @@ mod tests {
     #[test]
     fn options_of_another_tier_are_rejected() {
         let error = options("netns --seed 1").validate().expect_err("netns has no seed");
-        assert_eq!(error.to_string(), "--seed applies only to `cargo xtask test fuzz` and `sim`");
+        assert_eq!(
+            error.to_string(),
+            "--seed applies only to `cargo xtask test fuzz` and `sim` and `kube-proxy`"
+        );
         assert!(options("--accept").validate().is_err());
         assert!(options("sim --seed 1 --seeds 2").validate().is_ok());
     }

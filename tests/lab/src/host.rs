@@ -105,6 +105,12 @@ impl Host {
         self.write_node("engine = \"gossip\"\n")
     }
 
+    /// Writes overlay.toml for engine `kubernetes`.
+    pub(crate) fn write_kubernetes_config(&self, kubeconfig: &Path) -> Result<()> {
+        let path = kubeconfig.display();
+        self.write_node(&format!("engine = \"kubernetes\"\n[cluster.kubernetes]\nkubeconfig = \"{path}\"\n"))
+    }
+
     /// Writes overlay.toml; `cluster` is the body of `[cluster]`.
     fn write_node(&self, cluster: &str) -> Result<()> {
         let endpoints = std::env::var(ENDPOINTS).map(|kind| format!("endpoints = {kind:?}\n"));

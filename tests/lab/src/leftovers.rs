@@ -67,11 +67,11 @@ pub fn remove_dir(dir: &Path) -> Result<()> {
     }
 }
 
-/// Kills the agents whose run directory is under `dir`, and waits until they have exited.
+/// Kills the agents and kube-proxies whose files are under `dir`, and waits until they have exited.
 fn kill_agents(dir: &Path) -> Result<()> {
     let mut own = dir.as_os_str().as_encoded_bytes().to_vec();
     own.push(b'/');
-    let agents = || processes(|line| is_agent(line, &own));
+    let agents = || processes(|line| is_agent(line, &own) || is_kube_proxy(line, &own));
     for agent in agents()? {
         // It may have exited already.
         let _ = kill_process(agent, Signal::KILL);
@@ -105,6 +105,12 @@ fn is_agent(line: &[u8], own: &[u8]) -> bool {
     let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     words.contains(&&b"agent"[..])
         && words.windows(2).any(|pair| pair[0] == b"--run-dir" && pair[1].starts_with(own))
+}
+
+/// Whether a NUL-separated command line belongs to a kube-proxy whose configuration is under `own`.
+fn is_kube_proxy(line: &[u8], own: &[u8]) -> bool {
+    let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
+    matches!(words[..], [program, b"--config", path, ..] if program.ends_with(b"/kube-proxy") && path.starts_with(own))
 }
 
 /// The namespaces that are named after the lab.

@@ -18,6 +18,7 @@ mod full;
 mod host;
 mod identity;
 pub mod interrupt;
+pub mod kubernetes;
 mod lab;
 mod leftovers;
 mod load;

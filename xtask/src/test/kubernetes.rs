@@ -27,6 +27,13 @@ pub(super) fn programs(release: bool) -> Result<Programs> {
     ])
 }
 
+/// The directory with kube-proxy. If it cannot be installed, prints why; the tests that need it then skip themselves.
+pub(super) fn kube_proxy() -> Option<PathBuf> {
+    install("kubernetes-1.34", &CURRENT)
+        .inspect_err(|error| println!("cannot install kube-proxy: {error:#}"))
+        .ok()
+}
+
 /// Installs the packages if needed; returns their `bin` directory.
 fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
     let conda = project::target_dir().join("conda");

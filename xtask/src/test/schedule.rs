@@ -154,6 +154,9 @@ fn build_programs(tiers: &[Tier], full: bool, count: &mut Count) -> Programs {
         if tiers.contains(&Tier::Cni) {
             add("OVERLAY_RUNTIMES_DIR", runtimes::unpack());
         }
+        if let Some(dir) = tiers.contains(&Tier::KubeProxy).then(kubernetes::kube_proxy).flatten() {
+            add("OVERLAY_KUBERNETES_DIR", Ok(dir));
+        }
         if let Some(engine) = engine {
             add("OVERLAY_PLUGIN_DIR", docker::plugin(false));
             add("OVERLAY_ENGINE_DIR", join(engine));
@@ -264,11 +267,16 @@ impl Runner<'_> {
             command.arg("--check");
             commands.push(command);
         } else {
-            commands.push(self.tests.command(tier.name()).context("its tests were not built")?);
+            commands.push(
+                tier.target()
+                    .and_then(|target| self.tests.command(target))
+                    .context("its tests were not built")?,
+            );
         }
         for command in &mut commands {
             command.args(tier.threads(concurrent).map(|threads| format!("--test-threads={threads}")));
             command.args(self.options.arguments(tier)).envs(self.programs.iter().cloned());
+            command.envs(self.options.seed.map(|seed| ("OVERLAY_TEST_SEED", seed.to_string())));
             if self.options.full {
                 command.env("OVERLAY_TEST_FULL", "1");
             }

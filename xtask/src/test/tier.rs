@@ -31,6 +31,8 @@ pub(super) enum Tier {
     Cni,
     /// Compatibility with the command lines, API calls and files of earlier releases.
     Compat,
+    /// Services on a mock API server, compared with the real kube-proxy.
+    KubeProxy,
     /// Real Docker engines in a swarm: services, restarts, nodes that leave.
     Docker,
     /// Every parser of untrusted input, under libFuzzer.
@@ -48,7 +50,7 @@ pub(super) enum Tier {
 impl Tier {
     /// The tiers that CI runs. `Vm` is left out because emulation on a busy machine exceeds the tests' timeouts, `Decoders`
     /// because it recompiles all crates, and `Kubernetes` because it needs micromamba.
-    pub(super) const CI: [Self; 16] = [
+    pub(super) const CI: [Self; 17] = [
         // These run while the programs are built. `Unit` is last because its doctests wait for cargo's lock.
         Self::Sim,
         Self::Prog,
@@ -62,6 +64,7 @@ impl Tier {
         Self::Docker,
         Self::Hosts,
         Self::Cni,
+        Self::KubeProxy,
         Self::Matrix,
         Self::Fuzz,
         Self::Corpus,
@@ -99,6 +102,7 @@ impl Tier {
             Self::Hosts => "hosts",
             Self::Cni => "cni",
             Self::Compat => "compat",
+            Self::KubeProxy => "kube-proxy",
             Self::Docker => "docker",
             Self::Decoders => "decoders",
             Self::Kubernetes => "kubernetes",
@@ -113,6 +117,7 @@ impl Tier {
             Self::Unit | Self::Sim => &[Group::Build],
             Self::Bench | Self::Encryption => &[Group::Build, Group::Lab, Group::Vm],
             Self::Cni => &[Group::Build, Group::Lab, Group::Cni],
+            Self::KubeProxy => &[Group::Build, Group::Lab, Group::Traffic],
             Self::Prog => &[Group::Build, Group::Lab],
             Self::Netns
             | Self::Peer
@@ -132,6 +137,9 @@ impl Tier {
 
     /// The tier's cargo test target, if it has one.
     pub(super) fn target(self) -> Option<&'static str> {
+        if self == Self::KubeProxy {
+            return Some("kube_proxy");
+        }
         (!matches!(self, Self::Unit | Self::Bench | Self::Vm | Self::Decoders)).then(|| self.name())
     }
 
@@ -139,7 +147,7 @@ impl Tier {
     pub(super) fn threads(self, concurrent: bool) -> Option<usize> {
         match self {
             // These mostly wait. When the tier runs alone, each test gets all CPUs, so its figures are meaningful.
-            Self::Netns | Self::Hosts => Some(if concurrent { 3 } else { 1 }),
+            Self::Netns | Self::Hosts | Self::KubeProxy => Some(if concurrent { 3 } else { 1 }),
             // These need the CPUs, and the last test of `faults` prints the figures of the others.
             Self::Peer | Self::Faults | Self::Cluster | Self::Compat => Some(1),
             // Container engines wait a lot: two tests at a time take two thirds of the time.

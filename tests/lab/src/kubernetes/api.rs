@@ -1,0 +1,157 @@
+//! A mock API server with what the agent and kube-proxy need: get, list, watch, create and patch, as JSON over plain HTTP.
+//! It neither validates objects nor sets defaults.
+
+mod request;
+mod selector;
+mod store;
+
+use std::{
+    io::Write as _,
+    net::{TcpListener, TcpStream},
+    sync::Arc,
+    thread,
+};
+
+use anyhow::Result;
+use rustix::net::{Shutdown, shutdown};
+use serde_json::{Value, json};
+
+use self::{request::Request, store::Store};
+
+/// An object with this label is hidden from the client that its value names: `agent` or `kube-proxy`.
+pub(super) const HIDDEN_FROM: &str = "lab/hidden-from";
+
+/// The kinds that are served, each with its resource name and API version.
+const KINDS: [(&str, &str, &str); 8] = [
+    ("Node", "nodes", "v1"),
+    ("Namespace", "namespaces", "v1"),
+    ("Pod", "pods", "v1"),
+    ("Service", "services", "v1"),
+    ("Event", "events", "v1"),
+    ("EndpointSlice", "endpointslices", "discovery.k8s.io/v1"),
+    ("NetworkPolicy", "networkpolicies", "networking.k8s.io/v1"),
+    ("ServiceCIDR", "servicecidrs", "networking.k8s.io/v1"),
+];
+
+/// The server. It stops when it is dropped.
+#[derive(Debug)]
+pub struct ApiServer {
+    store: Arc<Store>,
+    listener: TcpListener,
+}
+
+impl ApiServer {
+    /// Serves each connection on a thread of its own.
+    pub fn serve(listener: TcpListener) -> Result<Self> {
+        let (store, accepting) = (Arc::new(Store::default()), listener.try_clone()?);
+        let shared = Arc::clone(&store);
+        thread::spawn(move || {
+            while let Ok((stream, _)) = accepting.accept() {
+                let store = Arc::clone(&shared);
+                // An error means that the client has gone.
+                thread::spawn(move || drop(handle(&store, &stream)));
+            }
+        });
+        Ok(Self { store, listener })
+    }
+
+    /// Creates or replaces an object. It needs `apiVersion`, `kind` and `metadata.name`.
+    pub fn apply(&self, object: Value) {
+        self.store.apply(object);
+    }
+
+    /// Deletes the object with the same kind, namespace and name.
+    pub fn delete(&self, object: &Value) {
+        self.store.delete(object);
+    }
+
+    /// Applies a strategic merge patch. Returns the result, or `None` if there is no such object.
+    pub fn patch(&self, kind: &str, name: &str, patch: &Value) -> Option<Value> {
+        self.store.patch(kind, name, patch)
+    }
+
+    /// The object with this kind and name, in any namespace.
+    pub fn get(&self, kind: &str, name: &str) -> Option<Value> {
+        self.list(kind).into_iter().find(|object| object["metadata"]["name"] == name)
+    }
+
+    /// All objects of a kind.
+    pub fn list(&self, kind: &str) -> Vec<Value> {
+        self.store.list(kind).0
+    }
+}
+
+impl Drop for ApiServer {
+    fn drop(&mut self) {
+        self.store.close();
+        // This makes `accept` fail.
+        let _ = shutdown(&self.listener, Shutdown::Both);
+    }
+}
+
+fn handle(store: &Store, stream: &TcpStream) -> Result<()> {
+    stream.set_nodelay(true)?;
+    let request = Request::read(stream)?;
+    let Some((kind, _, version)) = KINDS.into_iter().find(|(_, resource, _)| *resource == request.resource)
+    else {
+        return respond(stream, None);
+    };
+    let selected = || {
+        let (mut objects, revision) = store.list(kind);
+        objects.retain(|object| request.selector.matches(object));
+        (objects, revision)
+    };
+    let response = match (request.method.as_str(), &request.name) {
+        ("GET", None) if request.is_watch => return watch(store, stream, kind, &request),
+        ("GET", None) => {
+            let (items, revision) = selected();
+            let metadata = json!({ "resourceVersion": revision.to_string() });
+            Some(
+                json!({ "apiVersion": version, "kind": format!("{kind}List"), "metadata": metadata, "items": items }),
+            )
+        }
+        ("GET", Some(name)) => selected().0.into_iter().find(|object| object["metadata"]["name"] == **name),
+        ("PATCH", Some(name)) => store.patch(kind, name, &request.body),
+        ("POST", None) => Some(store.apply(request.body.clone())),
+        _ => None,
+    };
+    respond(stream, response)
+}
+
+/// Streams the changes after the requested revision. An object that leaves the selection is reported as deleted.
+fn watch(store: &Store, mut stream: &TcpStream, kind: &str, request: &Request) -> Result<()> {
+    stream.write_all(head("200 OK").as_bytes())?;
+    let mut revision = request.revision;
+    while let Some(changes) = store.changes_after(revision) {
+        revision += changes.len();
+        let mut lines = String::new();
+        for change in changes.iter().filter(|change| change.object["kind"] == kind) {
+            let was_selected = change.previous.as_ref().is_some_and(|old| request.selector.matches(old));
+            let is_selected = !change.is_deletion && request.selector.matches(&change.object);
+            let event = match (was_selected, is_selected) {
+                (false, false) => continue,
+                (false, true) => "ADDED",
+                (true, true) => "MODIFIED",
+                (true, false) => "DELETED",
+            };
+            lines += &json!({ "type": event, "object": *change.object }).to_string();
+            lines.push('\n');
+        }
+        stream.write_all(lines.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Sends the object, or 404 without one.
+fn respond(mut stream: &TcpStream, object: Option<Value>) -> Result<()> {
+    let status = if object.is_some() { "200 OK" } else { "404 Not Found" };
+    let body = object.unwrap_or_else(|| {
+        json!({ "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404 })
+    });
+    Ok(stream.write_all(format!("{}{body}", head(status)).as_bytes())?)
+}
+
+/// The head of a response whose body ends with the connection.
+fn head(status: &str) -> String {
+    format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n")
+}

@@ -1,0 +1,105 @@
+//! The API server's objects, and the log of their changes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+};
+
+use serde_json::Value;
+
+#[derive(Debug, Default)]
+pub(super) struct Store {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// By kind, name and namespace.
+    objects: BTreeMap<[String; 3], Arc<Value>>,
+    /// The revision is the length of the log.
+    log: Vec<Change>,
+    is_closed: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Change {
+    pub(super) previous: Option<Arc<Value>>,
+    pub(super) object: Arc<Value>,
+    pub(super) is_deletion: bool,
+}
+
+impl Store {
+    pub(super) fn apply(&self, object: Value) -> Value {
+        self.record(&mut self.lock(), object, false)
+    }
+
+    pub(super) fn delete(&self, object: &Value) {
+        self.record(&mut self.lock(), object.clone(), true);
+    }
+
+    pub(super) fn patch(&self, kind: &str, name: &str, patch: &Value) -> Option<Value> {
+        let mut state = self.lock();
+        let (_, object) = state.objects.iter().find(|(key, _)| key[0] == kind && key[1] == name)?;
+        let mut object = Value::clone(object);
+        merge(&mut object, patch);
+        Some(self.record(&mut state, object, false))
+    }
+
+    /// The objects of a kind, and the current revision.
+    pub(super) fn list(&self, kind: &str) -> (Vec<Value>, usize) {
+        let state = self.lock();
+        let objects = state.objects.iter().filter(|(key, _)| key[0] == kind);
+        (objects.map(|(_, object)| Value::clone(object)).collect(), state.log.len())
+    }
+
+    /// Waits for changes after this revision. Returns `None` once the store is closed.
+    pub(super) fn changes_after(&self, revision: usize) -> Option<Vec<Change>> {
+        let state =
+            self.changed.wait_while(self.lock(), |state| !state.is_closed && state.log.len() <= revision);
+        state.ok().filter(|state| !state.is_closed).map(|state| state.log[revision..].to_vec())
+    }
+
+    pub(super) fn close(&self) {
+        self.lock().is_closed = true;
+        self.changed.notify_all();
+    }
+
+    fn record(&self, state: &mut State, mut object: Value, is_deletion: bool) -> Value {
+        let key = [&object["kind"], &object["metadata"]["name"], &object["metadata"]["namespace"]]
+            .map(|text| text.as_str().unwrap_or_default().to_owned());
+        object["metadata"]["resourceVersion"] = (state.log.len() + 1).to_string().into();
+        let shared = Arc::new(object.clone());
+        let previous = if is_deletion {
+            state.objects.remove(&key)
+        } else {
+            state.objects.insert(key, Arc::clone(&shared))
+        };
+        state.log.push(Change { previous, object: shared, is_deletion });
+        self.changed.notify_all();
+        object
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Applies a strategic merge patch. Conditions are merged by their type; other lists are replaced.
+fn merge(target: &mut Value, patch: &Value) {
+    let Some(fields) = patch.as_object() else { return target.clone_from(patch) };
+    for (name, value) in fields {
+        match value {
+            Value::Null => drop(target.as_object_mut().and_then(|target| target.remove(name))),
+            Value::Array(patches) if name == "conditions" => {
+                let mut conditions = target[name].as_array().cloned().unwrap_or_default();
+                conditions.retain(|old| patches.iter().all(|new| new["type"] != old["type"]));
+                conditions.extend(patches.iter().filter(|new| new["$patch"] != "delete").cloned());
+                target[name] = conditions.into();
+            }
+            Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) | Value::Object(_) => {
+                merge(&mut target[name], value);
+            }
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! Kubernetes Services on a mock API server, alone, beside the real kube-proxy, and compared with it.
+
+mod smoke;
