@@ -7,7 +7,9 @@ use std::{
 
 use anyhow::{Result, ensure};
 
-use super::{Backend, Cluster, Endpoint, Outcome, Protocol, Service, addresses, api::HIDDEN_FROM, client};
+use super::{
+    Addresses, Backend, Cluster, Endpoint, Outcome, Protocol, Service, addresses, api::HIDDEN_FROM, client,
+};
 use crate::{Netns, docker::until};
 
 const TARGET_PORT: u16 = 7999;
@@ -34,8 +36,12 @@ impl Sentinel {
                 continue;
             }
             let node_port = FIRST_NODE_PORT + generation % 32 * 2 + index;
-            let (vips, endpoint) =
-                (addresses::cluster_ip(0xfff0 + index), Endpoint::ready(addresses::SERVER, None));
+            // Outside the Service CIDRs, in which kube-proxy's nftables mode drops what it does not know.
+            let vips = Addresses {
+                v4: [10, 97, 0, index as u8 + 1].into(),
+                v6: [0xfd00, 0x97, 0, 0, 0, 0, 0, index + 1].into(),
+            };
+            let endpoint = Endpoint::ready(addresses::SERVER, None);
             let mut service = Service::new(&format!("sentinel{index}"), vips, TARGET_PORT, vec![endpoint])
                 .with_node_port(node_port);
             service.object["metadata"]["labels"][HIDDEN_FROM] = other.into();
