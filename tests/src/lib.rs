@@ -7,6 +7,7 @@ pub mod fleet;
 pub mod frames;
 pub mod groups;
 pub mod harness;
+pub mod kubernetes;
 pub mod raw;
 pub mod ring;
 pub mod support;

@@ -24,12 +24,26 @@ pub(crate) struct Apt {
 impl Apt {
     /// Downloads the package lists of releases such as `forky` into a directory.
     pub(crate) fn of(releases: &[&str], dir: &Path) -> Result<Self> {
+        Self::with_lists("deb", releases, dir)
+    }
+
+    /// Downloads a release's source package into an empty directory; returns the path of its upstream tarball.
+    pub(crate) fn source(release: &str, package: &str, dir: &Path) -> Result<PathBuf> {
+        Self::with_lists("deb-src", &[release], dir)?.get(&["source", "--download-only", package], dir)?;
+        let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+        files
+            .find(|path| path.to_string_lossy().contains(".orig.tar."))
+            .with_context(|| format!("the source package {package} has no upstream tarball"))
+    }
+
+    /// `kind` is the first word of a line in `sources.list`.
+    fn with_lists(kind: &str, releases: &[&str], dir: &Path) -> Result<Self> {
         let archive = archive()?;
         for subdir in ["lists/partial", "cache/archives/partial"] {
             fs::create_dir_all(dir.join(subdir))
                 .with_context(|| format!("cannot create {}", dir.display()))?;
         }
-        let sources = releases.iter().map(|release| format!("deb {archive} {release} main\n"));
+        let sources = releases.iter().map(|release| format!("{kind} {archive} {release} main\n"));
         fs::write(dir.join("sources.list"), sources.collect::<String>())?;
         fs::write(dir.join("status"), "")?;
         fs::write(dir.join("apt.conf"), settings(dir))?;

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod command;
+mod conformance;
 mod decoders;
 mod figures;
 pub(crate) mod filters;
@@ -61,6 +62,8 @@ pub(crate) struct Options {
     /// Tier kubernetes: run only these steps, as in `--steps cluster_ip,node_port`.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     steps: Vec<String>,
+    #[command(flatten)]
+    conformance: conformance::Arguments,
 }
 
 impl Options {
@@ -84,7 +87,7 @@ impl Options {
             ("--kernel", self.kernel.is_some(), &[Tier::Vm, Tier::Encryption]),
             ("--steps", !self.steps.is_empty(), &[Tier::Kubernetes]),
         ];
-        for (option, is_given, tiers) in options {
+        for (option, is_given, tiers) in options.into_iter().chain(self.conformance.given()) {
             if is_given && !self.tier.is_some_and(|tier| tiers.contains(&tier)) {
                 let names: Vec<&str> = tiers.iter().map(|tier| tier.name()).collect();
                 bail!("{option} applies only to `cargo xtask test {}`", names.join("` and `"));
@@ -102,7 +105,7 @@ impl Options {
         let numbers = [("--minutes", self.minutes), ("--seed", self.seed), ("--seeds", seeds)];
         let numbers =
             numbers.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?.to_string()]));
-        numbers.flatten().chain(self.steps.iter().cloned()).collect()
+        numbers.flatten().chain(self.steps.iter().cloned()).chain(self.conformance.words()).collect()
     }
 }
 

@@ -2,16 +2,15 @@
 
 use anyhow::{Result, ensure};
 use overlay_lab::docker::{CONVERGE_TIMEOUT, until};
+use overlay_tests::kubernetes::{Lab, Node, Options, SLOW, list, text};
 use serde_json::json;
-
-use crate::lab::{Lab, Node, SLOW, current, list, text};
 
 const NODES: &str = "/api/v1/nodes";
 /// The first pod of the second node.
 const FAR: &str = "fd44:0:0:2::3";
 
 pub(crate) fn ipv6_only() -> Result<()> {
-    let lab = Lab::up("agents", 2, current()?)?;
+    let lab = Lab::up("agents", Options::nodes(2)?)?;
     let (near, far) = (&lab.nodes[0], &lab.nodes[1]);
     near.sh("nft 'add table inet admin; add chain inet admin out { type filter hook output priority 0; }; \
              add rule inet admin out udp dport 4789 drop'")?;

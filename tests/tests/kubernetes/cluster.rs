@@ -1,18 +1,24 @@
 //! The cluster that the steps share. It is set up only as far as the selected steps need.
 
-use std::{cell::OnceCell, collections::BTreeSet};
-
-use anyhow::{Result, anyhow, ensure};
-use overlay_lab::{docker::until, figure};
-use serde_json::json;
-
-use crate::{
-    client::Peer,
-    lab::{Lab, SLOW, current, list, text},
+use std::{
+    cell::OnceCell,
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
 };
 
-/// The documented install command.
-pub(crate) const APPLY: &str = "kubectl apply -k deploy/kubernetes";
+use anyhow::{Result, anyhow, ensure};
+use overlay_lab::{
+    docker::{image_root, until},
+    figure, oci,
+};
+use overlay_tests::kubernetes::{
+    APPLY, IDLE, Lab, Options, POD_IMAGE, SLOW, client::Peer, list, path_from_env, text,
+};
+use serde_json::json;
+
+/// The server in the pods' image.
+pub(crate) const ANSWER: &str = env!("CARGO_BIN_EXE_answer");
 
 /// The network state of the nodes, one item per line.
 pub(crate) type Snapshot = BTreeSet<String>;
@@ -66,16 +72,26 @@ fn once<T>(stage: &OnceCell<Result<T>>, set_up: impl FnOnce() -> Result<T>) -> R
 }
 
 fn start() -> Result<(Lab, Snapshot)> {
-    let lab = Lab::up("cluster", 2, current()?)?;
+    let lab = Lab::up("cluster", Options::nodes(2)?)?;
     figure("cluster", "Kubernetes", text(&lab.get("/version")?["gitVersion"]));
     lab.start_controllers(false)?;
     lab.start_scheduler()?;
-    lab.start_kubelets()?;
+    lab.start_kubelets(&[pod_image(&lab)?, path_from_env("OVERLAY_IMAGE")?])?;
     let before = until("the nodes register", SLOW, || {
         lab.get("serviceaccounts/default")?;
         snapshot(&lab)
     })?;
     Ok((lab, before))
+}
+
+/// Writes the image of the test's pods; returns the archive's path.
+fn pod_image(lab: &Lab) -> Result<PathBuf> {
+    let (root, archive) = (lab.dir().join("image"), lab.dir().join("image.tar"));
+    image_root(&root, &[Path::new(ANSWER), Path::new("/usr/sbin/dnsmasq")])?;
+    // dnsmasq looks up its user.
+    fs::write(root.join("etc/passwd"), "nobody:x:65534:65534::/:/bin/sh\n")?;
+    oci::write(&root, POD_IMAGE, &json!({ "Cmd": IDLE, "Env": ["PATH=/bin"] }), &archive)?;
+    Ok(archive)
 }
 
 fn install(lab: &Lab) -> Result<()> {

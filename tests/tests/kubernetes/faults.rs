@@ -13,13 +13,13 @@ use overlay_lab::{
     docker::{CONVERGE_TIMEOUT, until},
     figure, hang_timeout,
 };
-use serde_json::json;
-
-use crate::{
-    cluster::{Cluster, Snapshot, ensure_same, snapshot},
-    lab::{Lab, SLOW, list},
+use overlay_tests::kubernetes::{
+    Lab, SLOW, list,
     objects::{AGENTS, pod, ports},
 };
+use serde_json::json;
+
+use crate::cluster::{Cluster, Snapshot, ensure_same, snapshot};
 
 /// Datagrams per second in each of two flows.
 const RATE: u32 = 500;

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
 use overlay_lab::docker::{CONVERGE_TIMEOUT, until};
-use serde_json::json;
-
-use crate::{
+use overlay_tests::kubernetes::{
+    KUBECONFIG, SLOW,
     client::{Peer, http},
-    cluster::Cluster,
-    lab::{KUBECONFIG, SLOW},
     objects::{PORT, pod, ports},
 };
+use serde_json::json;
+
+use crate::cluster::Cluster;
 
 /// A port on every address of every node.
 fn everywhere(cluster: &Cluster<'_>, port: u16) -> Vec<SocketAddr> {
@@ -75,9 +75,9 @@ pub(crate) fn load_balancer(cluster: &Cluster<'_>) -> Result<()> {
     lab.patch("services/balanced/status", &json!({ "status": { "loadBalancer": { "ingress": ingress } } }))?;
     check_open(cluster, &addresses, &cluster.web)?;
     let admit = |ranges: [&str; 2]| lab.change("balanced", json!({ "loadBalancerSourceRanges": ranges }));
-    admit(["10.77.0.0/25", "fd77::/121"])?;
+    admit(["192.168.77.0/25", "fd77::/121"])?;
     check_closed(cluster, &addresses)?;
-    admit(["10.77.0.128/25", "fd77::80/121"])?;
+    admit(["192.168.77.128/25", "fd77::80/121"])?;
     addresses.iter().try_for_each(|to| check_ingress(cluster, *to, &cluster.web))?;
     let local = json!({ "externalTrafficPolicy": "Local", "healthCheckNodePort": 30079, "selector": { "first": "yes" } });
     lab.change("balanced", local)?;

@@ -2,13 +2,14 @@
 
 use anyhow::{Result, ensure};
 use overlay_lab::docker::{CONVERGE_TIMEOUT, until};
+use overlay_tests::kubernetes::{
+    APPLY, Lab, SLOW, list,
+    objects::{AGENTS, condition, is_ready, pod},
+    text,
+};
 use serde_json::json;
 
-use crate::{
-    cluster::{APPLY, Cluster, ensure_same, snapshot},
-    lab::{Lab, SLOW, list, text},
-    objects::{AGENTS, condition, is_ready, pod},
-};
+use crate::cluster::{Cluster, ensure_same, snapshot};
 
 /// One node has no BPF file system, and the other has another CNI provider. Each pod's status must name the cause.
 pub(crate) fn unfit_nodes(lab: &Lab) -> Result<()> {

@@ -4,13 +4,10 @@
 //! cluster and run in order.
 
 mod agents;
-mod client;
 mod cluster;
 mod faults;
 mod ingress;
 mod install;
-mod lab;
-mod objects;
 mod packages;
 mod pods;
 mod scale;
@@ -21,11 +18,11 @@ use std::{env, process::ExitCode, time::Instant};
 
 use anyhow::Result;
 use overlay_lab::interrupt;
+use overlay_tests::kubernetes::Lab;
 
 use self::{
     Step::{Alone, Bare, Running},
     cluster::{Cluster, Shared},
-    lab::Lab,
 };
 
 /// A step, classified by the setup that it needs.

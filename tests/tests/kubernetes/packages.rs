@@ -1,11 +1,7 @@
 //! The manifests, the chart and the Debian package.
 
 use anyhow::{Result, ensure};
-
-use crate::{
-    cluster::APPLY,
-    lab::{Lab, path_from_env},
-};
+use overlay_tests::kubernetes::{APPLY, Lab, path_from_env};
 
 const TEMPLATE: &str = "helm template overlay deploy/helm/overlay -n kube-system";
 

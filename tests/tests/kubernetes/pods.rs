@@ -4,13 +4,14 @@ use std::slice;
 
 use anyhow::{Result, ensure};
 use overlay_lab::docker::{CONVERGE_TIMEOUT, until};
+use overlay_tests::kubernetes::{
+    SLOW, list,
+    objects::{is_ready, pod},
+    text,
+};
 use serde_json::json;
 
-use crate::{
-    cluster::Cluster,
-    lab::{ANSWER, SLOW, list, text},
-    objects::{is_ready, pod},
-};
+use crate::cluster::{ANSWER, Cluster};
 
 pub(crate) fn pod_to_pod(cluster: &Cluster<'_>) -> Result<()> {
     for client in &cluster.clients {

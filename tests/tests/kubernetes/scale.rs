@@ -9,14 +9,16 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{docker::until, figure, map_parallel};
+use overlay_tests::kubernetes::{
+    Lab, Options, SLOW,
+    client::{Peer, http},
+    list,
+    objects::{PORT, condition, with},
+    path_from_env, text,
+};
 use serde_json::{Value, json};
 
-use crate::{
-    client::Peer,
-    lab::{ANSWER, Lab, SLOW, current, list, path_from_env, text},
-    objects::{PORT, condition, with},
-    start_time::median,
-};
+use crate::{cluster::ANSWER, start_time::median};
 
 /// Pods per node and per service.
 const PODS: u32 = 10;
@@ -24,11 +26,12 @@ const CHANGES: u32 = 9;
 const NODES: &str = "/api/v1/nodes";
 
 pub(crate) fn large() -> Result<()> {
-    Scale { lab: Lab::up("scale", 1, current()?)?, step: "scale", version: "v1", nodes: 5000 }.run()
+    Scale { lab: Lab::up("scale", Options::nodes(1)?)?, step: "scale", version: "v1", nodes: 5000 }.run()
 }
 
 pub(crate) fn old_server() -> Result<()> {
-    let lab = Lab::up("old", 1, path_from_env("OVERLAY_OLD_KUBERNETES_DIR")?)?;
+    let servers = path_from_env("OVERLAY_OLD_KUBERNETES_DIR")?;
+    let lab = Lab::up("old", Options { servers, ..Options::nodes(1)? })?;
     ensure!(lab.get("/apis/discovery.k8s.io/v1").is_err(), "this server has EndpointSlice v1");
     Scale { lab, step: "old_server", version: "v1beta1", nodes: 20 }.run()
 }
@@ -74,9 +77,7 @@ impl Scale {
                 "{counts} {}",
                 status["source"]
             );
-            lab.nodes[0]
-                .netns
-                .enter(|| crate::client::http(([127, 0, 0, 1], 9641).into(), "GET /readyz", "", SLOW))?
+            lab.nodes[0].netns.enter(|| http(([127, 0, 0, 1], 9641).into(), "GET /readyz", "", SLOW))?
         })?;
         let what =
             format!("start until the maps are populated, {nodes} nodes and services, {} pods", nodes * PODS);

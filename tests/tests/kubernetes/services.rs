@@ -4,13 +4,14 @@ use std::io::ErrorKind;
 
 use anyhow::{Result, ensure};
 use overlay_lab::docker::{CONVERGE_TIMEOUT, until};
+use overlay_tests::kubernetes::{
+    list,
+    objects::{PORT, pod},
+    text,
+};
 use serde_json::json;
 
-use crate::{
-    cluster::Cluster,
-    lab::{list, text},
-    objects::{PORT, pod},
-};
+use crate::cluster::Cluster;
 
 pub(crate) fn cluster_ip(cluster: &Cluster<'_>) -> Result<()> {
     let addresses = cluster.lab.service("plain", json!({}))?;

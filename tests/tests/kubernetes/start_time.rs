@@ -7,13 +7,10 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{docker::until, figure};
+use overlay_tests::kubernetes::{Lab, Node, SLOW, objects::pod, text};
 use serde_json::json;
 
-use crate::{
-    cluster::Cluster,
-    lab::{Lab, Node, SLOW, text},
-    objects::pod,
-};
+use crate::cluster::Cluster;
 
 const ROUNDS: usize = 21;
 /// This file sorts before ours, so containerd uses it while it exists.

@@ -29,6 +29,8 @@ pub(crate) enum Group {
     Deb,
     /// Kubernetes nodes and the programs in their pods.
     Kubernetes,
+    /// Building Kubernetes' e2e tests, and the programs in their images.
+    Conformance,
     /// VMs with other kernels.
     Vm,
     /// Third-party load generators and profiling in those VMs.
@@ -73,6 +75,12 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Kubernetes, "nftables", &["nft"]),
     (Group::Kubernetes, "runc", &["runc"]),
     (Group::Kubernetes, "systemd", &["systemd-analyze"]),
+    (Group::Conformance, "bind9-dnsutils", &["dig"]),
+    (Group::Conformance, "conntrack", &["conntrack"]),
+    (Group::Conformance, "curl", &["curl"]),
+    (Group::Conformance, "golang-go", &["go"]),
+    (Group::Conformance, "netcat-openbsd", &["nc.openbsd"]),
+    (Group::Conformance, "wget", &["wget"]),
     (Group::Vm, "bpftool", &["bpftool"]),
     (Group::Vm, "busybox-static", &["busybox"]),
     (Group::Vm, "iptables", &["iptables-restore"]),

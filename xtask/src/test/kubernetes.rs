@@ -16,7 +16,7 @@ const OLD: [&str; 1] = ["kubernetes-server=1.20"];
 
 /// Installs the servers, and builds the image and the package.
 pub(super) fn programs(release: bool) -> Result<Programs> {
-    let (current, old) = (install("kubernetes-1.34", &CURRENT)?, install("kubernetes-1.20", &OLD)?);
+    let (current, old) = (current()?, install("kubernetes-1.20", &OLD)?);
     let binary = build::static_binary(release)?;
     Ok(vec![
         ("OVERLAY_KUBERNETES_DIR", current),
@@ -29,13 +29,16 @@ pub(super) fn programs(release: bool) -> Result<Programs> {
 
 /// The directory with kube-proxy. If it cannot be installed, prints why; the tests that need it then skip themselves.
 pub(super) fn kube_proxy() -> Option<PathBuf> {
+    current().inspect_err(|error| println!("cannot install kube-proxy: {error:#}")).ok()
+}
+
+/// Installs the current Kubernetes if needed; returns its `bin` directory.
+pub(super) fn current() -> Result<PathBuf> {
     install("kubernetes-1.34", &CURRENT)
-        .inspect_err(|error| println!("cannot install kube-proxy: {error:#}"))
-        .ok()
 }
 
 /// Installs the packages if needed; returns their `bin` directory.
-fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
+pub(super) fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
     let conda = project::target_dir().join("conda");
     let prefix = conda.join(name);
     // The stamp is written last, so that an interrupted installation is repeated.

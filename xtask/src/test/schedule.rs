@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::{
-    Count, Options, command, decoders,
+    Count, Options, command, conformance, decoders,
     figures::Figures,
     kubernetes, runtimes,
     selection::Selection,
@@ -133,6 +133,9 @@ fn build_tests(options: &Options, tiers: &[Tier], count: &mut Count) -> Tests {
 fn build_programs(tiers: &[Tier], full: bool, count: &mut Count) -> Programs {
     if tiers == [Tier::Kubernetes] {
         return ok_or_count(kubernetes::programs(full), "build", count).unwrap_or_default();
+    }
+    if tiers == [Tier::Conformance] {
+        return ok_or_count(conformance::programs(), "build", count).unwrap_or_default();
     }
     let mut programs = Programs::new();
     if tiers.contains(&Tier::Bench) {

@@ -39,6 +39,8 @@ pub(super) enum Tier {
     Decoders,
     /// A real Kubernetes cluster: pods, services, updates, uninstall; and 5000 nodes without kubelets.
     Kubernetes,
+    /// Kubernetes' own sig-network e2e tests, on a cluster of three nodes.
+    Conformance,
     /// Encrypted networks, in VMs whose kernels have WireGuard.
     Encryption,
     /// The BPF programs and some traffic tests in VMs with Debian's kernels.
@@ -49,7 +51,7 @@ pub(super) enum Tier {
 
 impl Tier {
     /// The tiers that CI runs. `Vm` is left out because emulation on a busy machine exceeds the tests' timeouts, `Decoders`
-    /// because it recompiles all crates, and `Kubernetes` because it needs micromamba.
+    /// because it recompiles all crates, and `Kubernetes` and `Conformance` because they need micromamba.
     pub(super) const CI: [Self; 17] = [
         // These run while the programs are built. `Unit` is last because its doctests wait for cargo's lock.
         Self::Sim,
@@ -106,6 +108,7 @@ impl Tier {
             Self::Docker => "docker",
             Self::Decoders => "decoders",
             Self::Kubernetes => "kubernetes",
+            Self::Conformance => "conformance",
             Self::Encryption => "encryption",
             Self::Vm => "vm",
             Self::Bench => "bench",
@@ -131,6 +134,7 @@ impl Tier {
             Self::Docker => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Docker],
             Self::Decoders => &[Group::Build, Group::Decoders],
             Self::Kubernetes => &[Group::Build, Group::Lab, Group::Deb, Group::Kubernetes],
+            Self::Conformance => &[Group::Build, Group::Lab, Group::Kubernetes, Group::Conformance],
             Self::Vm => &[Group::Build, Group::Lab, Group::Vm, Group::Docker],
         }
     }
@@ -161,6 +165,7 @@ impl Tier {
             | Self::Bench
             | Self::Decoders
             | Self::Kubernetes
+            | Self::Conformance
             | Self::Encryption
             | Self::Vm => None,
         }

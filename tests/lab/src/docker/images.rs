@@ -49,12 +49,17 @@ pub(super) fn program(dir: &Path, program: &Path, engines: &[Engine], name: &str
     engines.iter().try_for_each(|engine| engine.import(&archive, name, Some("CMD [\"/bin/program\"]")))
 }
 
-/// Creates an image's root directory, with busybox and these programs from the machine in `/bin`.
+/// Creates an image's root directory, with busybox and these programs from the machine in `/bin`. A program replaces the
+/// applet with its name.
 pub fn image_root(root: &Path, programs: &[&Path]) -> Result<()> {
     base(root)?;
     programs.iter().try_for_each(|program| {
         libraries(root, &program.to_string_lossy())?;
-        copy(program, &root.join("bin").join(program.file_name().context("a program has a name")?))
+        let to = root.join("bin").join(program.file_name().context("a program has a name")?);
+        if to.is_symlink() {
+            fs::remove_file(&to)?;
+        }
+        copy(program, &to)
     })
 }
 

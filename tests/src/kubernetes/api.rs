@@ -6,12 +6,11 @@ use std::net::Ipv4Addr;
 use anyhow::Result;
 use serde_json::Value;
 
-use super::{Lab, SLOW};
-use crate::client::http;
+use super::{Lab, SLOW, client::http};
 
 impl Lab {
     /// Runs a shell command on the first node.
-    pub(crate) fn sh(&self, line: &str) -> Result<String> {
+    pub fn sh(&self, line: &str) -> Result<String> {
         self.nodes[0].sh(line)
     }
 
@@ -22,32 +21,32 @@ impl Lab {
         self.nodes[0].netns.enter(|| http((Ipv4Addr::LOCALHOST, 8001).into(), &line, body, SLOW))?
     }
 
-    pub(crate) fn get(&self, path: &str) -> Result<Value> {
+    pub fn get(&self, path: &str) -> Result<Value> {
         Ok(serde_json::from_str(&self.request("GET", path, "")?)?)
     }
 
-    pub(crate) fn items(&self, path: &str) -> Result<Vec<Value>> {
+    pub fn items(&self, path: &str) -> Result<Vec<Value>> {
         Ok(list(&self.get(path)?["items"]).to_vec())
     }
 
-    pub(crate) fn create(&self, path: &str, object: &Value) -> Result<Value> {
+    pub fn create(&self, path: &str, object: &Value) -> Result<Value> {
         Ok(serde_json::from_str(&self.request("POST", path, &object.to_string())?)?)
     }
 
-    pub(crate) fn patch(&self, path: &str, patch: &Value) -> Result<()> {
+    pub fn patch(&self, path: &str, patch: &Value) -> Result<()> {
         self.request("PATCH", path, &patch.to_string()).map(drop)
     }
 
-    pub(crate) fn delete(&self, path: &str) -> Result<()> {
+    pub fn delete(&self, path: &str) -> Result<()> {
         self.request("DELETE", path, "").map(drop)
     }
 }
 
 /// The elements of an array. Kubernetes omits empty arrays.
-pub(crate) fn list(value: &Value) -> &[Value] {
+pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-pub(crate) fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

@@ -5,11 +5,13 @@ use overlay_lab::docker::until;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::json;
 
-use super::{Lab, SLOW, current};
+use super::{Lab, Options, SLOW, current};
 
-/// The administrator's kubeconfig on every node.
-pub(crate) const KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
-const SERVICES: &str = "--service-cluster-ip-range=10.96.0.0/16,fd96::/112";
+/// The administrator's kubeconfig on every host.
+pub const KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
+/// The cluster's pod ranges: IPv4, then IPv6.
+pub const POD_RANGES: [&str; 2] = ["10.244.0.0/16", "fd44::/56"];
+const SERVICE_RANGES: [&str; 2] = ["10.96.0.0/16", "fd96::/112"];
 
 impl Lab {
     pub(super) fn start_control_plane(&self) -> Result<()> {
@@ -24,22 +26,24 @@ impl Lab {
         self.start_api_server()
     }
 
-    pub(crate) fn start_api_server(&self) -> Result<()> {
-        let gates = if self.servers == current()? { "" } else { "--feature-gates=IPv6DualStack=true" };
+    pub fn start_api_server(&self) -> Result<()> {
+        let Options { servers, allow_privileged, .. } = &self.options;
+        let services = self.options.per_family(SERVICE_RANGES);
+        let gates = if *servers == current()? { "" } else { "--feature-gates=IPv6DualStack=true" };
         let flags = format!(
-            "--etcd-servers=http://127.0.0.1:2379 --advertise-address={} {SERVICES} {gates} \
+            "--etcd-servers=http://127.0.0.1:2379 --advertise-address={} --service-cluster-ip-range={services} {gates} \
              --tls-cert-file=/run/api.crt --tls-private-key-file=/run/api.key --token-auth-file=/run/tokens \
              --service-account-key-file=/run/api.crt --service-account-signing-key-file=/run/api.key \
              --service-account-issuer=https://kubernetes.default.svc --authorization-mode=Node,RBAC \
-             --kubelet-preferred-address-types=InternalIP --allow-privileged=false \
+             --kubelet-preferred-address-types=InternalIP --allow-privileged={allow_privileged} \
              --enable-priority-and-fairness=false",
             self.nodes[0].ips[0]
         );
-        self.nodes[0].start(&self.servers.join("kube-apiserver").to_string_lossy(), &flags)?;
+        self.nodes[0].start(&servers.join("kube-apiserver").to_string_lossy(), &flags)?;
         until("the API server is ready", SLOW, || self.request("GET", "/readyz", "")).map(drop)
     }
 
-    pub(crate) fn start_scheduler(&self) -> Result<()> {
+    pub fn start_scheduler(&self) -> Result<()> {
         self.nodes[0]
             .start("kube-scheduler", &format!("{} --kubeconfig={KUBECONFIG}", Self::NO_LEADER_ELECTION))
     }
@@ -48,12 +52,13 @@ impl Lab {
     const NO_LEADER_ELECTION: &str = "--leader-elect=false --secure-port=0";
 
     /// Starts the controller manager. It assigns podCIDRs to nodes only if `allocates` is set.
-    pub(crate) fn start_controllers(&self, allocates: bool) -> Result<()> {
+    pub fn start_controllers(&self, allocates: bool) -> Result<()> {
+        let [pods, services] = [POD_RANGES, SERVICE_RANGES].map(|ranges| self.options.per_family(ranges));
         // The grace period must outlast the API server outage, or Kubernetes itself removes all pods from their
         // services.
         let flags = format!(
-            "{} --kubeconfig={KUBECONFIG} {SERVICES} --root-ca-file=/etc/kubernetes/ca.crt \
-             --allocate-node-cidrs={allocates} --cluster-cidr=10.244.0.0/16,fd44::/56 \
+            "{} --kubeconfig={KUBECONFIG} --root-ca-file=/etc/kubernetes/ca.crt \
+             --allocate-node-cidrs={allocates} --cluster-cidr={pods} --service-cluster-ip-range={services} \
              --node-monitor-grace-period=10m --flex-volume-plugin-dir=/run/volume-plugins",
             Self::NO_LEADER_ELECTION
         );
@@ -75,7 +80,7 @@ impl Lab {
             "certificate-authority": "/etc/kubernetes/ca.crt",
         });
         let mut tokens = vec!["admin,admin,admin,system:masters".to_owned()];
-        for node in &self.nodes {
+        for node in self.nodes.iter().chain([&self.outside]) {
             tokens.push(format!("{0},system:node:{0},{0},system:nodes", node.name));
             node.write("/etc/kubernetes/ca.crt", &authority.pem())?;
             for (path, token) in [(KUBECONFIG, "admin"), ("/etc/kubernetes/kubelet.conf", &node.name)] {

@@ -14,7 +14,7 @@ use overlay_lab::{
     hang_timeout, inside,
 };
 
-use crate::lab::Node;
+use super::Node;
 
 /// Timeout for a connection or a UDP reply.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -25,11 +25,11 @@ const FLOWS: usize = 32;
 
 /// A pod or a host, as a client or a server.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
-    pub(crate) name: String,
+pub struct Peer {
+    pub name: String,
     /// IPv4, then IPv6.
-    pub(crate) ips: [IpAddr; 2],
-    pub(crate) netns: PathBuf,
+    pub ips: [IpAddr; 2],
+    pub netns: PathBuf,
 }
 
 impl From<&Node> for Peer {
@@ -40,12 +40,12 @@ impl From<&Node> for Peer {
 
 impl Peer {
     /// Both addresses with a port.
-    pub(crate) fn at(&self, port: u16) -> [SocketAddr; 2] {
+    pub fn at(&self, port: u16) -> [SocketAddr; 2] {
         self.ips.map(|ip| (ip, port).into())
     }
 
     /// Sends a request on a new connection. Returns the server's name and the client address that it saw.
-    pub(crate) fn tcp(&self, to: SocketAddr) -> Result<(String, IpAddr)> {
+    pub fn tcp(&self, to: SocketAddr) -> Result<(String, IpAddr)> {
         let body = inside(&self.netns, || http(to, "GET /", "", LIMIT))?;
         let body = body.with_context(|| format!("TCP from {} to {to}", self.name))?;
         let (server, client) = body.trim().split_once(' ').context("an unexpected response")?;
@@ -53,7 +53,7 @@ impl Peer {
     }
 
     /// Sends a request from a new UDP port and returns the server's name. Only a reply from `to` counts.
-    pub(crate) fn udp(&self, to: SocketAddr, limit: Duration) -> Result<String> {
+    pub fn udp(&self, to: SocketAddr, limit: Duration) -> Result<String> {
         let query = || -> io::Result<String> {
             let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
             socket.connect(to)?;
@@ -67,12 +67,12 @@ impl Peer {
     }
 
     /// The servers that respond to `FLOWS` connections. Every connection must succeed.
-    pub(crate) fn servers(&self, to: SocketAddr) -> Result<BTreeSet<String>> {
+    pub fn servers(&self, to: SocketAddr) -> Result<BTreeSet<String>> {
         (0..FLOWS).map(|_| Ok(self.tcp(to)?.0)).collect()
     }
 
     /// Waits until exactly these servers respond, over TCP and over UDP.
-    pub(crate) fn reaches(&self, to: SocketAddr, servers: &[Self]) -> Result<()> {
+    pub fn reaches(&self, to: SocketAddr, servers: &[Self]) -> Result<()> {
         let expected: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect();
         until(&format!("{} reaches {expected:?} at {to}", self.name), CONVERGE_TIMEOUT, || {
             let tcp = self.servers(to)?;
@@ -83,7 +83,7 @@ impl Peer {
     }
 
     /// Checks that the servers at `to` see this client with the address of `source`.
-    pub(crate) fn is_seen_as(&self, to: SocketAddr, source: &Self) -> Result<()> {
+    pub fn is_seen_as(&self, to: SocketAddr, source: &Self) -> Result<()> {
         for _ in 0..FLOWS {
             let (server, seen) = self.tcp(to)?;
             ensure!(source.ips.contains(&seen), "{server} at {to} sees {} as {seen}", self.name);
@@ -92,7 +92,7 @@ impl Peer {
     }
 
     /// Waits until a connection fails, and returns the kind of error.
-    pub(crate) fn cannot_reach(&self, to: SocketAddr) -> Result<io::ErrorKind> {
+    pub fn cannot_reach(&self, to: SocketAddr) -> Result<io::ErrorKind> {
         until(&format!("{} does not reach {to}", self.name), CONVERGE_TIMEOUT, || {
             match inside(&self.netns, || TcpStream::connect_timeout(&to, SILENCE))? {
                 Ok(_) => bail!("it connects"),
@@ -103,7 +103,7 @@ impl Peer {
 }
 
 /// Sends one request and returns the body of a successful response. HTTP/1.0 avoids chunked encoding.
-pub(crate) fn http(to: SocketAddr, line: &str, body: &str, limit: Duration) -> Result<String> {
+pub fn http(to: SocketAddr, line: &str, body: &str, limit: Duration) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&to, limit)?;
     stream.set_read_timeout(Some(hang_timeout(limit)))?;
     let kind = if line.starts_with("PATCH") { "merge-patch+json" } else { "json" };

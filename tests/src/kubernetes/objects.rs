@@ -9,18 +9,15 @@ use anyhow::{Context as _, Result, ensure};
 use overlay_lab::docker::until;
 use serde_json::{Value, json};
 
-use crate::{
-    client::Peer,
-    lab::{Lab, Node, POD_IMAGE, SLOW, list, text},
-};
+use super::{Lab, Node, POD_IMAGE, SLOW, client::Peer, list, text};
 
 /// The agents' pods.
-pub(crate) const AGENTS: &str = "/api/v1/namespaces/kube-system/pods";
+pub const AGENTS: &str = "/api/v1/namespaces/kube-system/pods";
 /// The service port. It differs from the target port, so it must be translated.
-pub(crate) const PORT: u16 = 8080;
+pub const PORT: u16 = 8080;
 
 /// `base` with the fields of `more`.
-pub(crate) fn with(mut base: Value, more: Value) -> Value {
+pub fn with(mut base: Value, more: Value) -> Value {
     for (key, value) in more.as_object().into_iter().flatten() {
         base[key] = value.clone();
     }
@@ -28,7 +25,7 @@ pub(crate) fn with(mut base: Value, more: Value) -> Value {
 }
 
 /// A pod on a node, labelled `app`, with these fields in its container.
-pub(crate) fn pod(app: &str, node: &Node, container: Value) -> Value {
+pub fn pod(app: &str, node: &Node, container: Value) -> Value {
     json!({
         "metadata": { "generateName": format!("{app}-"), "labels": { "app": app } },
         "spec": {
@@ -41,17 +38,17 @@ pub(crate) fn pod(app: &str, node: &Node, container: Value) -> Value {
 }
 
 /// A condition of a pod or a node, or null.
-pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
+pub fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
     list(&object["status"]["conditions"]).iter().find(|found| found["type"] == kind).unwrap_or(&Value::Null)
 }
 
-pub(crate) fn is_ready(object: &Value) -> bool {
+pub fn is_ready(object: &Value) -> bool {
     condition(object, "Ready")["status"] == "True"
 }
 
 impl Lab {
     /// Waits until an app has `count` pods that are all ready, and returns them sorted by node.
-    pub(crate) fn ready(&self, app: &str, count: usize) -> Result<Vec<Peer>> {
+    pub fn ready(&self, app: &str, count: usize) -> Result<Vec<Peer>> {
         until(&format!("{count} pods of {app} are ready"), SLOW, || {
             let mut pods = self.pods(app)?;
             ensure!(pods.len() == count, "there are {}", pods.len());
@@ -60,12 +57,12 @@ impl Lab {
         })
     }
 
-    pub(crate) fn pods(&self, app: &str) -> Result<Vec<Value>> {
+    pub fn pods(&self, app: &str) -> Result<Vec<Value>> {
         self.items(&format!("pods?labelSelector=app={app}"))
     }
 
     /// Deletes the pods of an app, and waits until the kubelets have removed them.
-    pub(crate) fn remove(&self, app: &str) -> Result<()> {
+    pub fn remove(&self, app: &str) -> Result<()> {
         self.delete(&format!("pods?labelSelector=app={app}"))?;
         self.ready(app, 0).map(drop)
     }
@@ -79,7 +76,7 @@ impl Lab {
     }
 
     /// A pod's node, and the process id of its container there.
-    pub(crate) fn process(&self, pod: &Value) -> Result<(&Node, String)> {
+    pub fn process(&self, pod: &Value) -> Result<(&Node, String)> {
         let node = self.nodes.iter().find(|node| pod["spec"]["nodeName"] == *node.name).context("no node")?;
         let id =
             text(&pod["status"]["containerStatuses"][0]["containerID"]).trim_start_matches("containerd://");
@@ -88,14 +85,14 @@ impl Lab {
     }
 
     /// The agent's pod on a node.
-    pub(crate) fn agent(&self, node: &Node) -> Result<Value> {
+    pub fn agent(&self, node: &Node) -> Result<Value> {
         self.items(&format!("{AGENTS}?fieldSelector=spec.nodeName={}", node.name))?
             .pop()
             .context("no agent pod")
     }
 
     /// The events of an object, as `kubectl describe` shows them.
-    pub(crate) fn events(&self, name: &str) -> Result<String> {
+    pub fn events(&self, name: &str) -> Result<String> {
         let events = self.items(&format!("events?fieldSelector=involvedObject.name={name}"))?;
         Ok(events
             .iter()
@@ -104,7 +101,7 @@ impl Lab {
     }
 
     /// Creates a dual-stack service for the web servers, with these fields in its spec. Returns its addresses.
-    pub(crate) fn service(&self, name: &str, spec: Value) -> Result<Vec<SocketAddr>> {
+    pub fn service(&self, name: &str, spec: Value) -> Result<Vec<SocketAddr>> {
         let usual = json!({ "selector": { "app": "web" }, "ipFamilyPolicy": "RequireDualStack", "ports": ports(None) });
         let created =
             self.create("services", &json!({ "metadata": { "name": name }, "spec": with(usual, spec) }))?;
@@ -114,12 +111,12 @@ impl Lab {
     }
 
     /// Changes fields of a service's spec.
-    pub(crate) fn change(&self, name: &str, spec: Value) -> Result<()> {
+    pub fn change(&self, name: &str, spec: Value) -> Result<()> {
         self.patch(&format!("services/{name}"), &json!({ "spec": spec }))
     }
 
     /// Waits until the DaemonSet's newest pods are ready on all nodes.
-    pub(crate) fn rolled_out(&self) -> Result<()> {
+    pub fn rolled_out(&self) -> Result<()> {
         let status = "kubectl -n kube-system rollout status daemonset overlay --timeout=20s \
                       || { kubectl -n kube-system logs -l app.kubernetes.io/name=overlay --tail=3; false; }";
         until("the DaemonSet is rolled out", SLOW, || self.sh(status)).map(drop)
@@ -127,7 +124,7 @@ impl Lab {
 }
 
 /// A TCP and a UDP port, with named target ports.
-pub(crate) fn ports(node_port: Option<u16>) -> Value {
+pub fn ports(node_port: Option<u16>) -> Value {
     json!([
         { "name": "http", "port": PORT, "targetPort": "http", "nodePort": node_port },
         { "name": "echo", "port": PORT, "targetPort": "echo", "nodePort": node_port, "protocol": "UDP" },
