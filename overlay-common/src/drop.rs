@@ -69,23 +69,11 @@ drop_reasons! {
     NoListener = 33, "no_listener", "a frame for a multicast group with no other member in the network";
     TooManyCopies = 34, "too_many_copies", "a broadcast or multicast frame whose sender exceeded its rate limit";
     Unheard = 35, "unheard", "an IGMP or MLD message that did not fit in the agent's queue";
+    TableFull = 36, "table_full", "a new TCP connection while the connection table, or the external clients' quota of it, is full";
+    NoSourcePort = 37, "no_source_port", "a new flow for which no free source port was found";
 }
 
 impl DropReason {
-    /// Decodes a reason that a BPF function returned as a number. Any number not in `reasons` means `KernelRefused`.
-    /// The list is kept short because the verifier explores a branch for each entry.
-    #[inline(always)]
-    pub const fn decode<const N: usize>(number: i64, reasons: [Self; N]) -> Self {
-        let mut index = 0;
-        while index < N {
-            if number == reasons[index] as i64 {
-                return reasons[index];
-            }
-            index += 1;
-        }
-        Self::KernelRefused
-    }
-
     /// The reason at a counter index; `None` if this version does not know the number.
     pub fn from_index(index: u32) -> Option<Self> {
         Self::ALL.get(index as usize).copied()

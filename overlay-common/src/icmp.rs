@@ -45,49 +45,29 @@ const FRAGMENTATION_NEEDED: [u8; 2] = [3, 4];
 /// Packet too big.
 const PACKET_TOO_BIG: [u8; 2] = [2, 0];
 
-/// An ICMP error to send.
+/// An ICMP error to send. It is no enum, because the verifier rejects copies of a variant's undefined payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Error {
-    /// Port unreachable.
-    NoPort,
-    /// Host unreachable.
-    NoHost,
-    /// Network unreachable.
-    NoRoute,
-    /// TTL or hop limit exceeded.
-    TimeExceeded,
-    /// The packet exceeds this path MTU, in host order.
-    TooBig(u16),
+pub struct Error {
+    /// Type and code over IPv4 (RFC 792).
+    kind_v4: [u8; 2],
+    /// Type and code over IPv6 (RFC 4443 section 3).
+    kind_v6: [u8; 2],
+    mtu: u16,
 }
 
 impl Error {
-    /// Type and code over IPv4 (RFC 792).
-    const fn kind_v4(self) -> [u8; 2] {
-        match self {
-            Self::NoPort => [3, 3],
-            Self::NoHost => [3, 1],
-            Self::NoRoute => [3, 0],
-            Self::TimeExceeded => [11, 0],
-            Self::TooBig(_) => FRAGMENTATION_NEEDED,
-        }
-    }
+    /// Port unreachable.
+    pub const NO_PORT: Self = Self { kind_v4: [3, 3], kind_v6: [1, 4], mtu: 0 };
+    /// Host unreachable.
+    pub const NO_HOST: Self = Self { kind_v4: [3, 1], kind_v6: [1, 3], mtu: 0 };
+    /// Network unreachable.
+    pub const NO_ROUTE: Self = Self { kind_v4: [3, 0], kind_v6: [1, 0], mtu: 0 };
+    /// TTL or hop limit exceeded.
+    pub const TIME_EXCEEDED: Self = Self { kind_v4: [11, 0], kind_v6: [3, 0], mtu: 0 };
 
-    /// Type and code over IPv6 (RFC 4443 section 3).
-    const fn kind_v6(self) -> [u8; 2] {
-        match self {
-            Self::NoPort => [1, 4],
-            Self::NoHost => [1, 3],
-            Self::NoRoute => [1, 0],
-            Self::TimeExceeded => [3, 0],
-            Self::TooBig(_) => PACKET_TOO_BIG,
-        }
-    }
-
-    const fn mtu(self) -> u16 {
-        match self {
-            Self::TooBig(mtu) => mtu,
-            Self::NoPort | Self::NoHost | Self::NoRoute | Self::TimeExceeded => 0,
-        }
+    /// The packet exceeds this path MTU, in host order.
+    pub const fn too_big(mtu: u16) -> Self {
+        Self { kind_v4: FRAGMENTATION_NEEDED, kind_v6: PACKET_TOO_BIG, mtu }
     }
 }
 
@@ -146,7 +126,7 @@ pub fn error_v4(
     quoted: u16,
     out: &mut [u8; QUOTE_OFFSET_V4],
 ) {
-    let message = Message { kind: error.kind_v4(), mtu: error.mtu(), quote: SHORT_QUOTE_V4 };
+    let message = Message { kind: error.kind_v4, mtu: error.mtu, quote: SHORT_QUOTE_V4 };
     message_v4(eth, addrs, message, quoted, out);
 }
 
@@ -159,7 +139,7 @@ pub fn error_v6(
     quoted: u16,
     out: &mut [u8; QUOTE_OFFSET_V6],
 ) {
-    let message = Message { kind: error.kind_v6(), mtu: error.mtu(), quote: SHORT_QUOTE_V6 };
+    let message = Message { kind: error.kind_v6, mtu: error.mtu, quote: SHORT_QUOTE_V6 };
     message_v6(eth, addrs, message, quoted, out);
 }
 

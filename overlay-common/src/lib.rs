@@ -13,6 +13,7 @@ extern crate std;
 mod addr;
 pub mod arp;
 pub mod checksum;
+pub mod conntrack;
 mod copy;
 mod counter;
 mod drop;
@@ -46,4 +47,4 @@ pub use crate::{
 };
 
 /// The version of the ABI between the kernel programs and the agent.
-pub const ABI_VERSION: u32 = if cfg!(feature = "abi-next") { 13 } else { 12 };
+pub const ABI_VERSION: u32 = if cfg!(feature = "abi-next") { 14 } else { 13 };

@@ -1,7 +1,7 @@
 //! The keys and values of all maps. The crate documentation has their layout rules.
 
+mod connection;
 mod fdb;
-mod flow;
 mod multicast;
 mod net;
 mod route;
@@ -10,15 +10,21 @@ mod service;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub use self::{
+    connection::{
+        Affinity, Connection, ConnectionKey, ConntrackConfig, ConntrackUsage, MAX_CONNECTIONS,
+        MAX_FRAGMENTED, MIN_CONNECTIONS, PORT_SLOTS, PortTracking,
+    },
     fdb::{Fdb, FdbKey, MAX_SLICE, MAX_SLOTS, Slice},
-    flow::{Flow, FlowKey, MAX_CLIENTS, MAX_EXTERNAL_FLOWS, MAX_FLOWS, MAX_RECENT, client},
     multicast::{
         GroupKey, MAX_LISTENERS, MAX_RATE_SLOTS, SNOOP_RING_BYTES, SnoopHeader, port_rate_slot, rate_limit,
         snoop_rate_slot, vtep_rate_slot,
     },
     net::Net,
     route::{MAX_ROUTES, Route, RouteKey, pod_mac},
-    service::{Backend, BackendCounterKey, BackendKey, MAX_BACKENDS, MAX_VIPS, Vip, VipKey},
+    service::{
+        Backend, BackendCounterKey, BackendKey, MAX_BACKENDS, MAX_SERVING, MAX_VIPS, Serving, ServingKey,
+        Vip, VipKey,
+    },
 };
 use crate::{Ip16, MacAddr, Vni};
 

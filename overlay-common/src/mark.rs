@@ -31,15 +31,27 @@ pub const ANCHOR: u32 = 0x6f76_1000;
 /// The mark of a checksum probe from the agent, which `to_underlay` encapsulates.
 pub const PROBE: u32 = 0x6f76_2000;
 
-/// The mark of a packet that our firewall rules have translated from a published port to a VIP. They set it as the
-/// packet leaves through the host's interface in the network.
-pub const PUBLISHED: u32 = 0x6f76_0000;
+/// The only bits that our firewall rules write. They do so as a packet leaves through the host's interface in a
+/// network, and keep the other bits, which belong to other software.
+pub const FIREWALL_MASK: u32 = 0xff00_0000;
 
-/// The mark of all other traffic that those rules admit, such as replies to egress traffic. Its sender is not an
-/// external client and needs no return path.
-pub const ADMITTED: u32 = PUBLISHED | 1;
+/// Traffic that the firewall admits and that needs no return path, such as replies to egress traffic.
+pub const ADMITTED: u32 = 0x7000_0000;
 
-const _: () = assert!(PUBLISHED & !INDEX_MASK != UNDERLAY_MARK && PUBLISHED & 0xc000 == 0);
+/// An external client's packet that the firewall has translated from a published port or an external IP to a VIP.
+pub const PUBLISHED: u32 = 0x7100_0000;
+
+/// Like `PUBLISHED`, from this host or one of its pods.
+pub const PUBLISHED_FROM_NODE: u32 = 0x7200_0000;
+
+/// An external client's packet that a router sent here for a VIP or an endpoint's own address.
+pub const ROUTED: u32 = 0x7300_0000;
+
+/// The whole mark that the firewall rules of ABI 12 set for `PUBLISHED`; plus 1 for `ADMITTED`. Those rules stay in
+/// place during an upgrade, until the new programs are attached.
+const PUBLISHED_ABI_12: u32 = 0x6f76_0000;
+
+const _: () = assert!(UNDERLAY_MARK & FIREWALL_MASK < ADMITTED);
 const _: () = assert!(PROBE & !INDEX_MASK != UNDERLAY_MARK && PROBE & 0xc000 == 0);
 const _: () = assert!(ANCHOR & !INDEX_MASK != UNDERLAY_MARK && ANCHOR & 0xc000 == 0);
 const _: () = assert!(DECRYPTED & !INDEX_MASK != UNDERLAY_MARK && DECRYPTED & 0xc000 == 0);
@@ -56,10 +68,23 @@ const fn index_of(mark: u32) -> u32 {
     mark & 0xfff | mark >> 4 & 0x1000
 }
 
+/// What our firewall rules say about a packet: `ADMITTED`, `PUBLISHED`, `PUBLISHED_FROM_NODE` or `ROUTED`. Any other
+/// value means that they did not admit it.
+#[inline(always)]
+pub const fn firewall(mark: u32) -> u32 {
+    if mark & !1 == PUBLISHED_ABI_12 { PUBLISHED - (mark << 24) } else { mark & FIREWALL_MASK }
+}
+
 /// Whether our firewall rules admitted a packet with this mark.
 #[inline(always)]
 pub const fn is_admitted(mark: u32) -> bool {
-    mark & !1 == PUBLISHED
+    matches!(firewall(mark), ADMITTED..=ROUTED)
+}
+
+/// Whether the replies to a packet with this mark must return through this host.
+#[inline(always)]
+pub const fn needs_return_path(mark: u32) -> bool {
+    matches!(firewall(mark), PUBLISHED..=ROUTED)
 }
 
 /// The destination encoded in the mark of an encapsulated frame or a multicast copy.
@@ -112,6 +137,19 @@ pub const fn parse_copy(mark: u32) -> Option<VtepMark> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn firewall_marks_ignore_the_bits_of_other_software() {
+        for ours in [ADMITTED, PUBLISHED, PUBLISHED_FROM_NODE, ROUTED] {
+            for other in [0, 1, 0x4000, !FIREWALL_MASK] {
+                assert_eq!(firewall(ours | other), ours);
+                assert!(is_admitted(ours | other) && !is_admitted(other));
+                assert_eq!(needs_return_path(ours | other), ours != ADMITTED);
+            }
+        }
+        assert_eq!([PUBLISHED_ABI_12, PUBLISHED_ABI_12 | 1].map(firewall), [PUBLISHED, ADMITTED]);
+        assert!(![ANCHOR, PROBE, DECRYPTED, to_vtep(0), u32::MAX].into_iter().any(is_admitted));
+    }
 
     #[test]
     fn marks_round_trip_the_vtep_index() {

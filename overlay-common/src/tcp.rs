@@ -12,6 +12,8 @@ pub const FIN: u8 = 0x01;
 pub const SYN: u8 = 0x02;
 /// The RST flag.
 pub const RST: u8 = 0x04;
+/// The PSH flag.
+pub const PSH: u8 = 0x08;
 /// The ACK flag.
 pub const ACK: u8 = 0x10;
 

@@ -1,31 +1,38 @@
-//! Delivery of a frame to a local endpoint.
+//! The one place where packets enter an endpoint. No other module redirects to a port.
 
 use overlay_common::{DropReason, map::Fdb};
 
-use crate::{Verdict, helpers, maps, packet::Packet, service};
+use crate::{Verdict, conntrack, helpers, maps, packet::Packet};
 
-/// Reverses service NAT and delivers a frame to a local container. `has_protocol`: `skb->protocol` is correct, and is
-/// IPv4 or IPv6.
+/// Delivers a frame to a local endpoint. `has_protocol`: `skb->protocol` is correct, and is IPv4 or IPv6.
 #[inline(always)]
-pub(crate) fn deliver(pkt: Packet<'_>, fdb: Fdb, has_protocol: bool) -> Result<Verdict, DropReason> {
-    deliver_translated(service::to_container(pkt, fdb)?, fdb, has_protocol)
-}
-
-/// Delivers a frame that needs no further NAT.
-#[inline(always)]
-pub(crate) fn deliver_translated(
-    pkt: Packet<'_>,
-    fdb: Fdb,
-    has_protocol: bool,
-) -> Result<Verdict, DropReason> {
+pub(crate) fn to_endpoint(pkt: Packet<'_>, fdb: Fdb, has_protocol: bool) -> Result<Verdict, DropReason> {
+    let mut pkt = conntrack::inbound(pkt, fdb)?;
     if fdb.flags() & Fdb::HOST != 0 {
-        to_host(pkt, fdb.to())
-    } else if has_protocol {
+        return to_host(pkt, fdb.to());
+    }
+    // As a veth does between namespaces (`skb_scrub_packet`).
+    pkt.set_mark(0);
+    if has_protocol {
         helpers::redirect_peer(pkt, fdb.to())
     } else {
         // Transmit on the device, so that the kernel parses the EtherType again (`eth_type_trans`).
         helpers::redirect(pkt, fdb.to())
     }
+}
+
+/// Delivers a copy of a multicast frame, and returns whether that succeeded. It is transmitted on the device, so that
+/// the endpoint's stack classifies it as multicast (`eth_type_trans`).
+#[inline(always)]
+pub(crate) fn copy(pkt: &Packet<'_>, fdb: Fdb) -> bool {
+    helpers::send_copy(pkt, fdb.to())
+}
+
+/// Delivers a frame that has been rewritten into a reply to the endpoint that sent it.
+#[inline(always)]
+pub(crate) fn reply(pkt: Packet<'_>) -> Result<Verdict, DropReason> {
+    let port = pkt.ifindex();
+    helpers::redirect(pkt, port)
 }
 
 /// Delivers a frame to the host's own interface behind a port.

@@ -18,59 +18,47 @@ use overlay_common::{
 };
 
 use crate::{
-    Dropped, Verdict, helpers,
+    Dropped, Verdict,
+    context::Context,
+    helpers,
     inner::Flow,
     maps,
     packet::{ETH, Family, Grown, OuterHeader, Packet},
-    too_big,
+    stage::{self, DONE, Outcome, Skb},
 };
 
 /// Offset of the data offset field in a TCP header.
 const TCP_DATA_OFFSET: usize = 12;
 
-/// The result of trying the fast path.
-pub(crate) enum Path<'a> {
-    /// The fast path handled the packet.
-    Fast(Verdict),
-    /// The packet is unchanged and needs the slow path.
-    Slow(Packet<'a>),
+/// The inner path MTU to a remote endpoint. Fails if its frames cannot be sent.
+#[inline(always)]
+pub(crate) fn path_mtu(vni: u32, fdb: Fdb) -> Result<u16, DropReason> {
+    let to = Target::of(vni, fdb)?;
+    Ok(match to.egress {
+        Egress::Underlay => to.vtep.inner_mtu,
+        Egress::Wireguard(_) => to.vtep.encrypted_mtu(),
+    })
 }
 
-/// Sends an inner frame to the VTEP of a remote endpoint. `mac`, if set, replaces the inner destination MAC.
+/// Sends an inner frame that fits the path MTU to the VTEP of a remote endpoint.
 #[inline(always)]
-pub(crate) fn send(
-    pkt: Packet<'_>,
-    vni: u32,
-    fdb: Fdb,
-    mac: Option<MacAddr>,
-    flow: &Flow,
-) -> Result<Verdict, DropReason> {
-    let vtep_index = fdb.to();
-    let vtep = maps::vtep(vtep_index)?;
-    if !vtep.is_routed() {
-        return Err(DropReason::NoRoute);
-    }
-    let (egress, mtu) = Egress::select(vtep, vni, fdb)?;
-    if !fits(&pkt, flow, mtu) {
-        // Multicast senders get no ICMP error.
-        if mark::parse_copy(pkt.mark()).is_some() {
-            return Err(DropReason::TooBig);
-        }
-        return too_big::reply(pkt, vni, flow, mtu);
-    }
-    let to = Target { vtep, vni, vtep_index, mac, egress };
-    let pkt = match flow.family {
-        Family::Other => pkt,
-        Family::V4 | Family::V6 => match encapsulate(pkt, &to, flow)? {
-            Path::Fast(verdict) => return Ok(verdict),
-            Path::Slow(pkt) => pkt,
-        },
+pub(crate) fn send(pkt: Packet<'_>, vni: u32, fdb: Fdb, flow: &Flow) -> Result<Verdict, DropReason> {
+    let to = Target::of(vni, fdb)?;
+    let (vtep, inner) = (to.vtep, inner(&pkt, vni, flow));
+    let pushed = match flow.family {
+        Family::Other => Grown::AlreadyEncapsulated(pkt),
+        _ if vtep.is_v6() => push::<OuterV6, _>(pkt, |outer| vtep.write_v6(inner, outer), &to)?,
+        Family::V4 | Family::V6 => push::<OuterV4, _>(pkt, |outer| vtep.write_v4(inner, outer), &to)?,
     };
-    let inner = inner(&pkt, vni, flow);
-    if vtep.is_v6() {
-        recirculate(pkt, || vtep.outer_v6(inner), &to)
-    } else {
-        recirculate(pkt, || vtep.outer_v4(inner), &to)
+    match pushed {
+        Grown::Done(pkt) => to.egress.send(pkt, vtep, vtep.is_v6()),
+        Grown::AlreadyEncapsulated(pkt) => {
+            let context = maps::context()?;
+            (context.flow, context.hop.vni, context.hop.fdb) = (*flow, vni, fdb);
+            stage::result(prepend(pkt.skb()))?;
+            let port = pkt.ifindex();
+            helpers::redirect_ingress(pkt, port)
+        }
     }
 }
 
@@ -82,7 +70,7 @@ fn inner(pkt: &Packet<'_>, vni: u32, flow: &Flow) -> Inner {
 
 /// The device through which an encapsulated frame leaves.
 #[derive(Clone, Copy)]
-pub(crate) enum Egress {
+enum Egress {
     /// The underlay device, unencrypted.
     Underlay,
     /// The WireGuard device with this interface index.
@@ -90,16 +78,6 @@ pub(crate) enum Egress {
 }
 
 impl Egress {
-    /// Selects the egress device for an FDB entry, and returns it with the inner path MTU.
-    #[inline(always)]
-    pub(crate) fn select(vtep: &Vtep, vni: u32, fdb: Fdb) -> Result<(Self, u16), DropReason> {
-        if fdb.flags() & Fdb::ENCRYPTED == 0 {
-            Ok((Self::Underlay, vtep.inner_mtu))
-        } else {
-            Ok((Self::wireguard(vni, vtep)?, vtep.encrypted_mtu()))
-        }
-    }
-
     /// The egress device for a network's encrypted frames to a VTEP.
     #[inline(always)]
     fn wireguard(vni: u32, vtep: &Vtep) -> Result<Self, DropReason> {
@@ -133,34 +111,24 @@ impl Egress {
 }
 
 /// The destination of a frame to be encapsulated.
-pub(crate) struct Target<'a> {
-    pub(crate) vtep: &'a Vtep,
-    /// VNI in host order.
-    pub(crate) vni: u32,
+struct Target {
+    vtep: &'static Vtep,
     /// The VTEP's index in `VTEPS`.
-    pub(crate) vtep_index: u32,
-    /// Replacement for the inner destination MAC, if any.
-    pub(crate) mac: Option<MacAddr>,
-    pub(crate) egress: Egress,
+    vtep_index: u32,
+    egress: Egress,
 }
 
-/// Encapsulates and transmits an IP packet. Returns `Path::Slow` if the container has already encapsulated it.
-#[inline(always)]
-pub(crate) fn encapsulate<'a>(pkt: Packet<'a>, to: &Target<'_>, flow: &Flow) -> Result<Path<'a>, DropReason> {
-    let vtep = to.vtep;
-    let inner = inner(&pkt, to.vni, flow);
-    let verdict = if vtep.is_v6() {
-        match push::<OuterV6, _>(pkt, |outer| vtep.write_v6(inner, outer), to)? {
-            Grown::Done(pkt) => to.egress.send(pkt, vtep, true)?,
-            Grown::AlreadyEncapsulated(pkt) => return Ok(Path::Slow(pkt)),
+impl Target {
+    #[inline(always)]
+    fn of(vni: u32, fdb: Fdb) -> Result<Self, DropReason> {
+        let vtep = maps::vtep(fdb.to())?;
+        if !vtep.is_routed() {
+            return Err(DropReason::NoRoute);
         }
-    } else {
-        match push::<OuterV4, _>(pkt, |outer| vtep.write_v4(inner, outer), to)? {
-            Grown::Done(pkt) => to.egress.send(pkt, vtep, false)?,
-            Grown::AlreadyEncapsulated(pkt) => return Ok(Path::Slow(pkt)),
-        }
-    };
-    Ok(Path::Fast(verdict))
+        let egress =
+            if fdb.flags() & Fdb::ENCRYPTED == 0 { Egress::Underlay } else { Egress::wireguard(vni, vtep)? };
+        Ok(Self { vtep, vtep_index: fdb.to(), egress })
+    }
 }
 
 /// Pushes the outer header onto an IP packet, unless the packet is already encapsulated.
@@ -168,7 +136,7 @@ pub(crate) fn encapsulate<'a>(pkt: Packet<'a>, to: &Target<'_>, flow: &Flow) -> 
 fn push<'a, O: OuterHeader, const LEN: usize>(
     pkt: Packet<'a>,
     write: impl FnOnce(&mut [u8; LEN]),
-    to: &Target<'_>,
+    to: &Target,
 ) -> Result<Grown<'a>, DropReason>
 where
     Encapsulated<LEN>: Header,
@@ -180,38 +148,39 @@ where
     // The new space follows the Ethernet header, so move that header to the end of the space.
     let frame = pkt.at_mut::<Encapsulated<LEN>>(0)?;
     frame.copy_eth_to_inner();
-    if let Some(mac) = to.mac {
-        frame.eth[..6].copy_from_slice(&mac.octets());
-    }
     write(&mut frame.outer);
     pkt.set_mark(to.egress.mark(to.vtep_index));
     Ok(Grown::Done(pkt))
 }
 
-/// Encapsulates a non-IP or already encapsulated frame and recirculates it to its port, where `resend` transmits it.
-#[inline(always)]
-fn recirculate<O: OuterHeader>(
-    mut pkt: Packet<'_>,
-    outer: impl FnOnce() -> O,
-    to: &Target<'_>,
-) -> Result<Verdict, DropReason> {
-    // The kernel cannot segment a GSO packet behind a header that it does not know about.
-    if pkt.gso_size() != 0 {
-        return Err(DropReason::KernelRefused);
-    }
-    if let Some(mac) = to.mac {
-        pkt.at_mut::<Eth>(0)?.dst = mac;
-    }
-    let mut pkt = pkt.grow_other::<O>()?;
-    *pkt.at_mut::<O>(0)? = outer();
-    // An invalid destination, so that no stack accepts the frame if the program has been detached meanwhile.
-    pkt.at_mut::<Eth>(0)?.dst = MacAddr::ZERO;
-    pkt.set_mark(to.egress.mark(to.vtep_index));
-    let port = pkt.ifindex();
-    helpers::redirect_ingress(pkt, port)
+/// Encapsulates a non-IP or already encapsulated frame for `Context::hop`. It is then recirculated to its port, where
+/// `resend` transmits it.
+#[unsafe(export_name = "encap_prepend")]
+#[inline(never)]
+extern "C" fn prepend(skb: Skb) -> Outcome {
+    stage::run(skb, |pkt, Context { flow, hop, .. }| {
+        // The kernel cannot segment a GSO packet behind a header that it does not know about.
+        if pkt.gso_size() != 0 {
+            return Err(DropReason::KernelRefused);
+        }
+        let (to, inner) = (Target::of(hop.vni, hop.fdb)?, inner(&pkt, hop.vni, flow));
+        let mut pkt = if to.vtep.is_v6() {
+            let mut pkt = pkt.grow_other::<OuterV6>()?;
+            *pkt.at_mut::<OuterV6>(0)? = to.vtep.outer_v6(inner);
+            pkt
+        } else {
+            let mut pkt = pkt.grow_other::<OuterV4>()?;
+            *pkt.at_mut::<OuterV4>(0)? = to.vtep.outer_v4(inner);
+            pkt
+        };
+        // An invalid destination, so that no stack accepts the frame if the program has been detached meanwhile.
+        pkt.at_mut::<Eth>(0)?.dst = MacAddr::ZERO;
+        pkt.set_mark(to.egress.mark(to.vtep_index));
+        Ok(DONE)
+    })
 }
 
-/// Transmits a frame that `recirculate` has encapsulated.
+/// Transmits a frame that `prepend` has encapsulated.
 #[inline(always)]
 pub(crate) fn resend(pkt: Packet<'_>, sent: VtepMark) -> Result<Verdict, Dropped> {
     let (pkt, vni, addr) = read_outer(pkt).map_err(Dropped::without_vni)?;
@@ -245,11 +214,11 @@ pub(crate) fn fits(pkt: &Packet<'_>, flow: &Flow, mtu: u16) -> bool {
     let len = pkt.len();
     let ip_len = match (pkt.gso_size(), flow.protocol) {
         (0, _) => len - ETH,
-        (segment, protocol::TCP) => match pkt.copy::<[u8; 2]>(flow.transport + TCP_DATA_OFFSET) {
-            Some([offset, _]) => flow.transport - ETH + usize::from(offset >> 4) * 4 + segment,
+        (segment, protocol::TCP) => match pkt.copy::<[u8; 2]>(flow.transport() + TCP_DATA_OFFSET) {
+            Some([offset, _]) => flow.transport() - ETH + usize::from(offset >> 4) * 4 + segment,
             None => return false,
         },
-        (segment, protocol::UDP) => flow.transport - ETH + UdpHdr::LEN + segment,
+        (segment, protocol::UDP) => flow.transport() - ETH + UdpHdr::LEN + segment,
         // The kernel cannot segment other protocols once encapsulated (`bpf_skb_net_grow`, `inet_gso_segment`).
         _ => return false,
     };

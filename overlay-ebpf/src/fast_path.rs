@@ -1,70 +1,62 @@
 //! The fast path, which most packets take: a few word comparisons replace parsing each header.
 //!
-//! It enforces no policy. Any packet that is unusual or misses a lookup goes untouched to the slow path. For the
-//! packets that it handles, the result is the same as on the slow path.
+//! It drops nothing. Any packet that is unusual or misses a lookup goes untouched to the general path. For the packets
+//! that it handles, the result is the same as there.
 
+use aya_ebpf::Global;
 use overlay_common::{
-    Counter, DropReason, Ip16, MacAddr, ecn, entropy,
+    DropReason, Ip16, ecn, entropy,
     fast_path::{FrameV4, FrameV6, Tunnel},
-    header::{Eth, Header, Ports, protocol},
+    header::{Header, Ports, protocol},
     map::{Fdb, Member, Port},
     vxlan::Encapsulated,
 };
 
 use crate::{
-    Verdict,
-    deliver::deliver_translated,
+    conntrack,
     dhcp::{DHCP_V4, DHCP_V6, Dhcp},
-    encap::{self, Egress, Path, Target},
-    gateway, helpers,
+    encap, gateway,
     inner::Flow,
     maps,
     maps::Network,
     packet::{Family, Packet},
-    service,
 };
 
-/// Forwards a container's packet to another node or, if `local` is set, to a local container.
+/// 0 sends every packet along the general path, so that tests can compare the two. Set at load time.
+#[unsafe(no_mangle)]
+static FAST_PATH: Global<u32> = Global::new(1);
+
+/// Decides about a packet that has passed `check`. Returns the VNI and FDB entry to forward it to, for which it has then
+/// been rewritten. Without `local`, only to other nodes.
 #[inline(always)]
-pub(crate) fn from_container<'a>(pkt: Packet<'a>, port: &Port, local: bool) -> Result<Path<'a>, DropReason> {
-    let Some((mac, flow)) = classify(&pkt, port) else { return Ok(Path::Slow(pkt)) };
-    let Ok(fdb) = maps::fdb_of_word(Network::of(port), mac) else { return Ok(Path::Slow(pkt)) };
-    let (mut vni, mut fdb) = (port.vni(), fdb);
+pub(crate) fn decide(
+    pkt: &Packet<'_>,
+    port: &Port,
+    mac: u64,
+    flow: &Flow,
+    local: bool,
+) -> Option<(u32, Fdb)> {
+    let fdb = maps::fdb_of_word(Network::of(port), mac).ok()?;
     if !fdb.is_fast_path_remote() {
-        // Traffic to a VIP always takes the slow path, in this network or behind the gateway.
-        if fdb.flags() & Fdb::SERVICES != 0 && service::may_be_translated(&pkt, &flow) {
-            return Ok(Path::Slow(pkt));
-        }
-        if fdb.delivery() == Fdb::GATEWAY {
-            let Some(next_hop) = gateway::route_fast(&pkt, vni, &flow, fdb, local) else {
-                return Ok(Path::Slow(pkt));
-            };
-            (vni, fdb) = next_hop;
-            maps::count(Counter::Routed);
+        if fdb.flags() & Fdb::SERVICES != 0 && conntrack::may_clash(pkt, flow) {
+            return None;
         }
         match fdb.delivery() {
+            Fdb::GATEWAY => return gateway::route_fast(pkt, port.vni(), flow, fdb, local),
+            Fdb::PEER if local && fdb.to() != pkt.ifindex() => return Some((port.vni(), fdb)),
             Fdb::UNDERLAY if fdb.flags() & Fdb::ENCRYPTED == 0 => {}
-            Fdb::PEER if local && fdb.to() != pkt.ifindex() && !service::may_translate(fdb) => {
-                let verdict = deliver_translated(pkt, fdb, true)?;
-                maps::count(Counter::ToLocal);
-                return Ok(Path::Fast(verdict));
-            }
-            _ => return Ok(Path::Slow(pkt)),
+            _ => return None,
         }
     }
-    let Ok(vtep) = maps::vtep(fdb.to()) else { return Ok(Path::Slow(pkt)) };
-    if !(vtep.is_routed() && encap::fits(&pkt, &flow, vtep.inner_mtu)) {
-        return Ok(Path::Slow(pkt));
-    }
-    let to = Target { vtep, vni, vtep_index: fdb.to(), mac: None, egress: Egress::Underlay };
-    encap::encapsulate(pkt, &to, &flow)
+    let vtep = maps::vtep(fdb.to()).ok()?;
+    (vtep.is_routed() && encap::fits(pkt, flow, vtep.inner_mtu)).then_some((port.vni(), fdb))
 }
 
 /// The destination MAC and flow of a frame, if it qualifies for the fast path and passes the anti-spoofing checks.
 #[inline(always)]
-fn classify(pkt: &Packet<'_>, port: &Port) -> Option<(u64, Flow)> {
+pub(crate) fn check(pkt: &Packet<'_>, port: &Port) -> Option<(u64, Flow)> {
     let frame = pkt.at::<FrameV4>(0).ok()?;
-    if pkt.has_vlan_tag() || !frame.macs.is_from(&port.macs[0]) {
+    if FAST_PATH.load() == 0 || pkt.has_vlan_tag() || !frame.macs.is_from(&port.macs[0]) {
         return None;
     }
     let mac = frame.macs.dst();
@@ -87,7 +79,7 @@ fn classify(pkt: &Packet<'_>, port: &Port) -> Option<(u64, Flow)> {
 #[inline(always)]
 fn flow<H: Header>(family: Family, [src, dst]: [Ip16; 2], tos: u8, protocol: u8, ports: [u8; 4]) -> Flow {
     let hash = entropy::flow(src, dst, protocol, u32::from_ne_bytes(ports));
-    Flow { family, tos, hash, protocol, transport: H::LEN - Ports::LEN }
+    Flow { family, tos, hash, protocol, transport: (H::LEN - Ports::LEN) as u16 }
 }
 
 /// Whether a packet may be a DHCP server message.
@@ -104,13 +96,13 @@ pub(crate) struct Received {
     is_v6: bool,
     /// The inner family if it differs from the outer one, so that the kernel needs a decap flag.
     family: Family,
-    fdb: Fdb,
+    pub(crate) fdb: Fdb,
 }
 
-/// Classifies a packet from the underlay; `None` if it needs the slow path. `DECRYPTED`: it arrived through WireGuard.
+/// Classifies a packet from the underlay; `None` if it needs the general path. `DECRYPTED`: it arrived through WireGuard.
 #[inline(always)]
 pub(crate) fn received<const DECRYPTED: bool>(pkt: &Packet<'_>) -> Option<Received> {
-    if !pkt.is_for_host() || pkt.has_vlan_tag() {
+    if FAST_PATH.load() == 0 || !pkt.is_for_host() || pkt.has_vlan_tag() {
         return None;
     }
     let config = maps::config().ok()?;
@@ -148,38 +140,15 @@ fn classify_inner<const DECRYPTED: bool>(
     let fdb = maps::fdb_of_word(network, macs.dst()).ok()?;
     let is_fast = (DECRYPTED || member.flags & Member::ENCRYPTED == 0)
         && fdb.delivery() == Fdb::PEER
-        && (fdb.flags() & (Fdb::FORWARDS | Fdb::HOST | Fdb::PUBLISHED) == 0
-            || fdb.flags() & (Fdb::FORWARDS | Fdb::HOST) == 0
-                && is_from_endpoint(pkt, tunnel.inner, network))
-        && !service::may_translate(fdb);
+        && fdb.flags() & (Fdb::FORWARDS | Fdb::HOST) == 0;
     let decap_family = if family == outer { Family::Other } else { family };
     is_fast.then_some(Received { vni: tunnel.vni, is_v6: outer == Family::V6, family: decap_family, fdb })
 }
 
-/// Whether the packet at an offset has the source IP of the endpoint that sent it, and so is not from an external
-/// client. Parses the frame again: keeping the fields from earlier would slow down all other packets.
+/// Decapsulates a packet.
 #[inline(always)]
-fn is_from_endpoint(pkt: &Packet<'_>, inner: usize, network: Network<'_>) -> bool {
-    if let Ok(frame) = pkt.at::<FrameV4>(inner)
-        && frame.protocol().is_some()
-    {
-        return frame.macs.is_from(&MacAddr::from_ipv4(frame.from.into()));
-    }
-    let Ok(frame) = pkt.at::<FrameV6>(inner) else { return false };
-    match maps::neigh(network, Ip16::v6(frame.from)) {
-        Ok(found) => frame.macs.is_from(&found.0),
-        // External clients arrive through host endpoints, and in a remote pod CIDR only those have an FDB entry.
-        Err(_) => pkt.at::<Eth>(inner).is_ok_and(|eth| maps::fdb(network, eth.src).is_err()),
-    }
-}
-
-/// Decapsulates a packet and delivers it to its container.
-#[inline(always)]
-pub(crate) fn deliver(pkt: Packet<'_>, to: &Received) -> Result<Verdict, DropReason> {
-    let pkt = if to.is_v6 { pop::<70>(pkt, to.family)? } else { pop::<50>(pkt, to.family)? };
-    let verdict = helpers::redirect_peer(pkt, to.fdb.to())?;
-    maps::count(Counter::FromUnderlay);
-    Ok(verdict)
+pub(crate) fn decapsulate<'a>(pkt: Packet<'a>, to: &Received) -> Result<Packet<'a>, DropReason> {
+    if to.is_v6 { pop::<70>(pkt, to.family) } else { pop::<50>(pkt, to.family) }
 }
 
 /// Removes an outer header of `OUTER` bytes.

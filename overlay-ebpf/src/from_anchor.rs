@@ -14,9 +14,7 @@ use overlay_common::{
 };
 
 use crate::{
-    Dropped, Verdict,
-    deliver::deliver,
-    maps, multicast,
+    Dropped, Verdict, deliver, maps, multicast,
     packet::{ETH, Family, Packet},
 };
 
@@ -49,7 +47,7 @@ fn frame(pkt: Packet<'_>, network: maps::Network<'_>) -> Result<Verdict, DropRea
     let fdb = maps::fdb(network, eth.dst)?;
     match fdb.delivery() {
         Fdb::PEER => {
-            let verdict = deliver(pkt, fdb, family != Family::Other)?;
+            let verdict = deliver::to_endpoint(pkt, fdb, family != Family::Other)?;
             maps::count(Counter::FromUnderlay);
             Ok(verdict)
         }

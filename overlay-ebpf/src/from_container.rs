@@ -1,29 +1,39 @@
-//! Frames from a local port: identifies the sender, runs the anti-spoofing checks, and forwards.
+//! The one place where packets leave an endpoint: parse, check, decide, rewrite, forward.
+//!
+//! Checking and deciding each have a fast variant for common packets, in `fast_path`, and a general one. Neither
+//! changes the packet before its decision is final.
+
+mod check;
+mod decide;
 
 use aya_ebpf::programs::TcContext;
 use overlay_common::{
-    Counter, DropReason, Ip16, MacAddr,
-    header::{Eth, ethertype, protocol},
+    Counter, DropReason,
     map::{Fdb, Port},
     mark,
 };
 
+use self::check::{CHECKED, REPLY, UNKNOWN_NEIGH};
 use crate::{
-    Dropped, Verdict,
-    deliver::deliver_translated,
-    dhcp::{DHCP_V4, DHCP_V6, Dhcp},
-    encap::{self, Path},
-    fast_path,
-    gateway::{self, Routed},
-    inner,
-    inner::{Flow, Ip},
-    maps,
-    maps::Network,
-    multicast, neigh,
-    neigh::Next,
-    packet::{ETH, Family, Packet},
-    service::{self, Served},
+    Dropped, Verdict, deliver, encap, fast_path,
+    inner::Flow,
+    maps, multicast,
+    packet::{Family, Packet},
+    stage,
 };
+
+/// What to do with a frame that is not dropped.
+#[derive(Clone, Copy)]
+pub(crate) enum Decision {
+    /// Forward it to an FDB entry in the network with this VNI. It has been rewritten for that.
+    Forward(u32, Fdb),
+    /// It has been rewritten into a reply to its sender.
+    Reply,
+    /// Replicate it to its multicast recipients.
+    Replicate,
+    /// Replicate an ARP or ND request to the endpoints that may have addresses not in the tables.
+    FloodRequest,
+}
 
 #[inline(always)]
 pub(crate) fn run(ctx: &TcContext) -> Result<Verdict, Dropped> {
@@ -43,120 +53,45 @@ pub(crate) fn run_netkit(ctx: &TcContext) -> Result<Verdict, Dropped> {
     let pkt = Packet::new(ctx);
     // `from_container` drops and counts frames without a port.
     let Ok(port) = maps::port(pkt.ifindex()) else { return Ok(Verdict::Pass) };
-    match fast_path::from_container(pkt, port, false) {
-        Ok(Path::Fast(verdict)) => Ok(verdict),
-        Ok(Path::Slow(_)) => Ok(Verdict::Pass),
-        Err(reason) => Err(Dropped { vni: port.vni(), reason }),
-    }
+    let Some((mac, flow)) = fast_path::check(&pkt, port) else { return Ok(Verdict::Pass) };
+    let Some((vni, fdb)) = fast_path::decide(&pkt, port, mac, &flow, false) else { return Ok(Verdict::Pass) };
+    encap::send(pkt, vni, fdb, &flow).map_err(|reason| Dropped { vni: port.vni(), reason })
 }
 
 #[inline(always)]
 fn frame(pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
-    let pkt = match fast_path::from_container(pkt, port, true)? {
-        Path::Fast(verdict) => return Ok(verdict),
-        Path::Slow(pkt) => pkt,
-    };
-    let pkt = pkt.pull(ETH)?;
-    let eth = *pkt.at::<Eth>(0)?;
-    // A recirculated multicast copy was already checked, or comes from the agent.
-    let is_copy = mark::parse_copy(pkt.mark()).is_some();
-    if !is_copy && !port.has_mac(eth.src) {
-        return Err(DropReason::SpoofedMac);
-    }
-    let next = match eth.ethertype {
-        _ if pkt.has_vlan_tag() => return Err(DropReason::VlanTagged),
-        ethertype::VLAN | ethertype::QINQ => return Err(DropReason::VlanTagged),
-        ethertype::IPV4 => {
-            let (pkt, ip) = inner::ipv4(pkt)?;
-            if !is_copy {
-                check_source(port, &ip, &DHCP_V4, pkt.mark())?;
-            }
-            Next::Forward(pkt, ip.flow())
+    let (decision, flow) = if let Some((mac, flow)) = fast_path::check(&pkt, port) {
+        match fast_path::decide(&pkt, port, mac, &flow, true) {
+            Some((vni, fdb)) => (Decision::Forward(vni, fdb), flow),
+            None => (decide::general(&pkt, port, &flow)?, flow),
         }
-        ethertype::IPV6 => {
-            let (pkt, ip) = inner::ipv6(pkt)?;
-            if is_copy {
-                Next::Forward(pkt, ip.flow())
-            } else {
-                check_source(port, &ip, &DHCP_V6, pkt.mark())?;
-                if ip.protocol == protocol::ICMPV6 {
-                    neigh::icmpv6(pkt, port, eth, &ip)?
-                } else {
-                    Next::Forward(pkt, ip.flow())
-                }
-            }
-        }
-        ethertype::ARP if !is_copy => neigh::arp(pkt, port, eth)?,
-        _ => Next::Forward(pkt, Flow::other(&eth)),
-    };
-    match next {
-        Next::Handled(verdict) => Ok(verdict),
-        Next::Forward(pkt, flow) => forward(pkt, port, eth.dst, &flow),
-    }
-}
-
-/// Anti-spoofing: checks the source IP and blocks rogue DHCP servers. `mark` is the packet's skb mark.
-#[inline(always)]
-fn check_source(port: &Port, ip: &Ip, dhcp: &Dhcp, mark: u32) -> Result<(), DropReason> {
-    // `::` is the source of duplicate address detection and of MLD reports before an address is assigned (RFC 4862
-    // section 5.4.2, RFC 3590). Both are multicast.
-    let unspecified = ip.src == Ip16::ZERO && ip.dst.is_v6_multicast();
-    // An IPv4-mapped source in an IPv6 header would be mistaken for that IPv4 address.
-    let mapped = ip.family == Family::V6 && ip.src.is_v4();
-    // Only our firewall rules set this mark, so without them no external traffic gets in.
-    let is_admitted = || port.flags & (Port::INGRESS | Port::EGRESS) != 0 && mark::is_admitted(mark);
-    if mapped || !(unspecified || port.has_ip(ip.src) || is_admitted()) {
-        return Err(DropReason::SpoofedIp);
-    }
-    if ip.protocol == protocol::UDP
-        && dhcp.is_server_message(ip.ports)
-        && port.flags & Port::ALLOW_DHCP_SERVER == 0
-    {
-        return Err(DropReason::RogueDhcp);
-    }
-    Ok(())
-}
-
-/// Forwards a checked frame to the endpoint with this MAC address.
-#[inline(always)]
-fn forward(pkt: Packet<'_>, port: &Port, mac: MacAddr, flow: &Flow) -> Result<Verdict, DropReason> {
-    let fdb = if mac.is_multicast() {
-        let Some(to) = mark::parse_copy(pkt.mark()) else { return multicast::from_container(&pkt, port) };
-        Fdb::remote(to.vtep_index, if to.encrypted { Fdb::ENCRYPTED } else { 0 })
     } else {
-        maps::fdb(Network::of(port), mac)?
+        let outcome = stage::result(check::frame(pkt.skb()))?;
+        let flow = maps::context()?.flow;
+        let decision = match outcome {
+            CHECKED => decide::general(&pkt, port, &flow)?,
+            REPLY => Decision::Reply,
+            UNKNOWN_NEIGH => Decision::FloodRequest,
+            _ => return Err(DropReason::KernelRefused),
+        };
+        (decision, flow)
     };
-    let (mut pkt, mut fdb, mut backend_mac) = (pkt, fdb, None);
-    let mut vni = port.vni();
-    if fdb.flags() & Fdb::SERVICES != 0 {
-        match service::from_container(pkt, port, flow, fdb)? {
-            Served::Plain(unchanged) => pkt = unchanged,
-            Served::Translated(translated, backend_fdb, found) => {
-                (pkt, fdb, backend_mac) = (translated, backend_fdb, Some(found.0));
-            }
-            Served::Sent(verdict) => return Ok(verdict),
-        }
-    }
-    // This includes packets just translated to a backend in a routed network.
-    if fdb.delivery() == Fdb::GATEWAY {
-        match gateway::from_container(pkt, port, flow)? {
-            Routed::Forward(routed, into, next) => (pkt, vni, fdb) = (routed, into, next),
-            Routed::Replied(verdict) => return Ok(verdict),
-        }
-    }
-    match fdb.delivery() {
-        Fdb::UNDERLAY => encap::send(pkt, vni, fdb, backend_mac, flow),
-        Fdb::PEER if fdb.to() == pkt.ifindex() => Err(DropReason::Hairpin),
-        Fdb::PEER => {
-            let mut pkt = service::to_container(pkt, fdb)?;
-            if mark::is_admitted(pkt.mark()) {
-                // The mark means nothing to the container.
-                pkt.set_mark(0);
-            }
-            let verdict = deliver_translated(pkt, fdb, flow.family != Family::Other)?;
+    act(pkt, port, decision, &flow)
+}
+
+#[inline(always)]
+fn act(pkt: Packet<'_>, port: &Port, decision: Decision, flow: &Flow) -> Result<Verdict, DropReason> {
+    match decision {
+        Decision::Forward(vni, fdb) if fdb.delivery() == Fdb::UNDERLAY => encap::send(pkt, vni, fdb, flow),
+        Decision::Forward(_, fdb) => {
+            let verdict = deliver::to_endpoint(pkt, fdb, flow.family != Family::Other)?;
             maps::count(Counter::ToLocal);
             Ok(verdict)
         }
-        _ => Err(DropReason::UnknownMac),
+        Decision::Reply => deliver::reply(pkt),
+        Decision::Replicate | Decision::FloodRequest => multicast::request_result(
+            multicast::from_container(&pkt, port),
+            matches!(decision, Decision::FloodRequest),
+        ),
     }
 }

@@ -118,6 +118,21 @@ pub(crate) fn exceeded_mtu(pkt: &Packet<'_>, ifindex: u32) -> Option<u16> {
     is_exceeded.then_some(mtu as u16)
 }
 
+/// A zero that the compiler cannot see through. It clears adjacent fields with a call of a bytewise `memset`, which is
+/// slow and takes a stack frame.
+#[inline(always)]
+pub(crate) fn zero() -> u64 {
+    #[cfg(target_arch = "bpf")]
+    {
+        let zero;
+        // SAFETY: the instruction only sets a register. `black_box` would take a stack slot.
+        unsafe { core::arch::asm!("{} = 0", out(reg) zero, options(pure, nomem, nostack)) };
+        zero
+    }
+    #[cfg(not(target_arch = "bpf"))]
+    0
+}
+
 /// A pseudo-random number.
 #[inline(always)]
 pub(crate) fn random() -> u32 {

@@ -12,6 +12,9 @@ use crate::packet::{ETH, Family, Packet};
 /// checked.
 const MAX_EXTENSIONS: usize = 4;
 
+/// A mask for offsets that come from a map, so that the verifier sees an upper bound.
+pub(crate) const MAX_OFFSET: usize = 0x3fff;
+
 /// An inner IP packet.
 pub(crate) struct Ip {
     pub(crate) family: Family,
@@ -34,6 +37,7 @@ pub(crate) struct Ip {
 const NO_PORTS: Ports = Ports { src: [0; 2], dst: [0; 2] };
 
 /// The fields of a frame's payload that forwarding needs.
+#[derive(Clone, Copy)]
 pub(crate) struct Flow {
     pub(crate) family: Family,
     /// TOS or traffic class; 0 for a non-IP frame.
@@ -43,10 +47,16 @@ pub(crate) struct Flow {
     /// Transport protocol; 0 for a non-IP frame.
     pub(crate) protocol: u8,
     /// Offset of the transport header in the frame; 0 for a non-IP frame.
-    pub(crate) transport: usize,
+    pub(crate) transport: u16,
 }
 
 impl Flow {
+    /// Offset of the transport header in the frame.
+    #[inline(always)]
+    pub(crate) const fn transport(&self) -> usize {
+        self.transport as usize & MAX_OFFSET
+    }
+
     /// The flow of a non-IP frame.
     #[inline(always)]
     pub(crate) fn other(eth: &Eth) -> Self {
@@ -69,7 +79,13 @@ impl Ip {
             if self.fragment { (protocol::FRAGMENT, NO_PORTS) } else { (self.protocol, self.ports) };
         let ([a, b], [c, d]) = (ports.src, ports.dst);
         let hash = entropy::flow(self.src, self.dst, protocol, u32::from_ne_bytes([a, b, c, d]));
-        Flow { family: self.family, tos: self.tos, hash, protocol: self.protocol, transport: self.transport }
+        Flow {
+            family: self.family,
+            tos: self.tos,
+            hash,
+            protocol: self.protocol,
+            transport: self.transport as u16,
+        }
     }
 }
 

@@ -14,10 +14,12 @@
 //! On encrypted networks, `from_container` redirects the encapsulated frame to our WireGuard device. On the receiving
 //! node `from_wireguard` replaces `from_underlay`.
 //!
-//! The programs parse, look up and forward. The only state that they learn is the backend of each service flow
-//! (`service`).
+//! The programs parse, look up and forward. The only state that they learn is the connection table (`conntrack`).
 #![no_std]
+#![cfg_attr(target_arch = "bpf", feature(asm_experimental_arch))]
 
+mod conntrack;
+mod context;
 mod decap;
 mod deliver;
 mod dhcp;
@@ -39,6 +41,7 @@ mod outer;
 pub mod packet;
 mod probe;
 mod service;
+mod stage;
 mod to_underlay;
 mod too_big;
 mod trace;

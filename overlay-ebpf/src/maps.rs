@@ -1,7 +1,8 @@
 //! The BPF maps and their accessors.
 
-mod flows;
+mod connections;
 mod multicast;
+mod services;
 
 use aya_ebpf::{
     macros::map,
@@ -17,19 +18,23 @@ use overlay_common::{
 };
 
 pub(crate) use self::{
-    flows::{
-        Work, backend, connection, count_flow, forget, has_moved, is_client, keep, recent, remember,
-        set_client, vip, work,
+    connections::{
+        Added, Slot, Stored, conntrack_config, fragment, port_tracking, reached_limit, refuse, seconds,
+        set_fragment, track_port,
     },
-    multicast::{charge_rate, copies, has_multicast, is_within_rate, listener, message, now, submit},
+    multicast::{charge_rate, copies, has_multicast, is_within_rate, listener, message, submit},
+    services::{affinity, backend, count_flow, serving, set_affinity, vip},
 };
+use crate::context::Context;
 
-/// `BPF_F_NO_PREALLOC`: memory grows with the entries, and no entry is reused while a program reads it.
+/// `BPF_F_NO_PREALLOC`: memory grows with the entries.
 const NO_PREALLOC: u32 = 1;
 /// `BPF_F_MMAPABLE`: the agent updates a slot with a single word store.
 const MMAPABLE: u32 = 1 << 10;
 /// `BPF_NOEXIST`.
 const NOEXIST: u64 = 1;
+/// The capacity of a map that the agent sizes when it creates it.
+const SIZED_BY_AGENT: u32 = 1 << 12;
 /// Capacity of `DROPS`: a few reasons per network.
 const MAX_DROPS: u32 = MAX_NETS * 4;
 
@@ -55,6 +60,18 @@ static ROUTES: LpmTrie<RouteKey, Route> = LpmTrie::with_max_entries(MAX_ROUTES, 
 static COUNTERS: PerCpuArray<u64> = PerCpuArray::with_max_entries(Counter::ALL.len() as u32, 0);
 #[map]
 static DROPS: PerCpuHashMap<DropKey, u64> = PerCpuHashMap::with_max_entries(MAX_DROPS, NO_PREALLOC);
+/// Not pinned: nothing in it outlives a packet.
+#[map]
+static CONTEXT: PerCpuArray<Context> = PerCpuArray::with_max_entries(1, 0);
+
+/// The context of the packet on this CPU. It must not be held across a call of a stage.
+#[inline(always)]
+pub(crate) fn context() -> Result<&'static mut Context, DropReason> {
+    let context = CONTEXT.get_ptr_mut(0).ok_or(DropReason::KernelRefused)?;
+    // SAFETY: the element is per-CPU, and TC programs do not preempt each other on a CPU. It starts as zeros, which
+    // are valid for its fields, and only these programs write it.
+    Ok(unsafe { &mut *context })
+}
 
 /// This node's configuration. Until the agent writes it, the UDP port is 0 and no packet matches.
 #[inline(always)]
@@ -65,8 +82,9 @@ pub(crate) fn config() -> Result<&'static NodeConfig, DropReason> {
 /// The port whose host side has this interface index.
 #[inline(always)]
 pub(crate) fn port(ifindex: u32) -> Result<&'static Port, DropReason> {
-    // SAFETY: without preallocation, an element that was looked up stays valid until the program ends
-    // (`htab_elem_free_rcu`).
+    // SAFETY: the memory of an element stays that of some element of the same map until the program ends, and every
+    // bit pattern is valid. A deleted element may be reused at once (`bpf_mem_alloc`, Linux 6.1), so the agent waits for
+    // running programs before an entry of another network may take its place (`grace::Freed`).
     unsafe { PORTS.get(ifindex) }.ok_or(DropReason::NoPort)
 }
 

@@ -1,6 +1,6 @@
 //! Multicast and broadcast: every listener gets a copy, and nobody else does.
 //!
-//! `GROUPS` lists the listeners. A copy for a local port is transmitted on its device, so that the container's stack
+//! `MCAST_GROUPS` lists the listeners. A copy for a local port is transmitted on its device, so that the container's stack
 //! classifies it as multicast (`eth_type_trans`). A copy for a VTEP is recirculated to the sender's port with a mark
 //! that names the VTEP, and is encapsulated there like any other frame. Frames from a VTEP are replicated to local
 //! ports only (split horizon).
@@ -16,11 +16,11 @@ mod source_check;
 use overlay_common::{DropReason, Ip16, map::Port};
 
 use self::{
-    replicate::{DONE, FOR_AGENT, replicate},
+    replicate::{FOR_AGENT, replicate},
     snoop::snoop,
     source_check::check_source,
 };
-use crate::{Verdict, maps, packet::Packet};
+use crate::{Verdict, maps, packet::Packet, stage};
 
 /// Handles a multicast frame from a container.
 #[inline(always)]
@@ -33,10 +33,7 @@ pub(crate) fn from_container(pkt: &Packet<'_>, port: &Port) -> Result<Verdict, D
 pub(crate) fn from_vtep(pkt: &Packet<'_>, vni: u32, vtep: Ip16) -> Result<Verdict, DropReason> {
     let (high, low) = vtep.halves();
     if maps::has_multicast(vni) {
-        let outcome = check_source(pkt.skb(), u64::from(vni), high, low);
-        if outcome != DONE {
-            return Err(reason_of(outcome));
-        }
+        stage::result(check_source(pkt.skb(), u64::from(vni), high, low))?;
     }
     dispatch(pkt, vni, 0, vtep)
 }
@@ -48,31 +45,18 @@ fn dispatch(pkt: &Packet<'_>, vni: u32, ifindex: u32, vtep: Ip16) -> Result<Verd
     if outcome == FOR_AGENT {
         outcome = snoop(pkt.skb(), vni, ifindex, high, low);
     }
-    if outcome == DONE { Ok(Verdict::Copied) } else { Err(reason_of(outcome)) }
+    stage::result(outcome).map(|_| Verdict::Copied)
 }
 
-/// Floods an ARP or ND request for an unknown address to the endpoints that may have addresses not in the tables.
-#[inline(always)]
-pub(crate) fn flood_request(pkt: &Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
-    request_result(from_container(pkt, port))
-}
-
-/// Maps the result of flooding a request: with nobody to flood to, the address counts as unknown.
+/// Maps the result of replication. If an ARP or ND request has nobody to go to, its address counts as unknown.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only two reasons are remapped")]
 #[inline(always)]
-pub(crate) fn request_result(result: Result<Verdict, DropReason>) -> Result<Verdict, DropReason> {
+pub(crate) fn request_result(
+    result: Result<Verdict, DropReason>,
+    is_request: bool,
+) -> Result<Verdict, DropReason> {
     result.map_err(|reason| match reason {
-        DropReason::NoListener | DropReason::Bum => DropReason::UnknownNeigh,
+        DropReason::NoListener | DropReason::Bum if is_request => DropReason::UnknownNeigh,
         other => other,
     })
-}
-
-/// Decodes the drop reason in a step's outcome.
-#[inline(always)]
-const fn reason_of(outcome: i64) -> DropReason {
-    use DropReason::{Bum, Malformed, NoListener, RogueDhcp, RogueRa, SpoofedMac, TooManyCopies, Unheard};
-    DropReason::decode(
-        outcome,
-        [Bum, NoListener, TooManyCopies, Unheard, Malformed, SpoofedMac, RogueRa, RogueDhcp],
-    )
 }

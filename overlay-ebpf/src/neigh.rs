@@ -1,5 +1,5 @@
 //! ARP and ND proxy for local containers. Checks the sender's addresses, and answers requests from `NEIGH` by rewriting
-//! them in place and sending them back through the port.
+//! them in place.
 
 use network_types::arp::ArpHdr;
 use overlay_common::{
@@ -11,25 +11,26 @@ use overlay_common::{
 };
 
 use crate::{
-    Verdict, helpers,
-    inner::{Flow, Ip},
+    inner::Ip,
     maps,
     maps::Network,
-    multicast, nd_message,
+    nd_message,
     packet::{ETH, Packet},
 };
 
 /// What to do with a message that has passed the anti-spoofing checks.
-pub(crate) enum Next<'a> {
-    /// It was a request and has been handled.
-    Handled(Verdict),
+pub(crate) enum Next {
     /// Forward it like any other frame.
-    Forward(Packet<'a>, Flow),
+    Forward,
+    /// It was a request, and is now its reply.
+    Reply,
+    /// It is a request for an address that is not in the tables.
+    Flood,
 }
 
 /// Handles ARP from a port.
 #[inline(always)]
-pub(crate) fn arp<'a>(pkt: Packet<'a>, port: &Port, eth: Eth) -> Result<Next<'a>, DropReason> {
+pub(crate) fn arp(pkt: Packet<'_>, port: &Port, eth: Eth) -> Result<Next, DropReason> {
     let mut pkt = pkt.pull(ETH + arp::LEN)?;
     let arp = Arp::parse(pkt.at::<ArpHdr>(ETH)?)?;
     // A host with no address in the network sends requests from one of its other addresses.
@@ -38,21 +39,22 @@ pub(crate) fn arp<'a>(pkt: Packet<'a>, port: &Port, eth: Eth) -> Result<Next<'a>
         return Err(DropReason::SpoofedArp);
     }
     if !arp.request {
-        return Ok(Next::Forward(pkt, Flow::other(&eth)));
+        return Ok(Next::Forward);
     }
     let mac = match lookup(port, Ip16::v4(arp.target_ip)) {
-        Err(DropReason::UnknownNeigh) => return multicast::flood_request(&pkt, port).map(Next::Handled),
+        Err(DropReason::UnknownNeigh) => return Ok(Next::Flood),
         found => found?,
     };
     let (reply_eth, reply) = arp.reply(mac);
     *pkt.at_mut::<Eth>(0)? = reply_eth;
     *pkt.at_mut::<ArpHdr>(ETH)? = reply;
-    send_reply(pkt, Counter::ArpAnswered)
+    maps::count(Counter::ArpAnswered);
+    Ok(Next::Reply)
 }
 
 /// Handles ICMPv6 from a port.
 #[inline(always)]
-pub(crate) fn icmpv6<'a>(pkt: Packet<'a>, port: &Port, eth: Eth, ip: &Ip) -> Result<Next<'a>, DropReason> {
+pub(crate) fn icmpv6(pkt: Packet<'_>, port: &Port, eth: Eth, ip: &Ip) -> Result<Next, DropReason> {
     // Type and code.
     let pkt = pkt.pull(ip.transport + 2)?;
     match pkt.at::<[u8; 2]>(ip.transport)?[0] {
@@ -66,33 +68,25 @@ pub(crate) fn icmpv6<'a>(pkt: Packet<'a>, port: &Port, eth: Eth, ip: &Ip) -> Res
             solicitation(pkt, port, Solicitation { from_mac: eth.src, from: ip.src, target })
         }
         icmpv6::NEIGHBOUR_ADVERTISEMENT => {
-            let (pkt, target) = nd_message::target(pkt, ip, nd::TARGET_MAC, |mac| port.has_mac(mac))?;
-            if port.has_ip(target) { Ok(Next::Forward(pkt, ip.flow())) } else { Err(DropReason::SpoofedNd) }
+            let (_, target) = nd_message::target(pkt, ip, nd::TARGET_MAC, |mac| port.has_mac(mac))?;
+            if port.has_ip(target) { Ok(Next::Forward) } else { Err(DropReason::SpoofedNd) }
         }
-        _ => Ok(Next::Forward(pkt, ip.flow())),
+        _ => Ok(Next::Forward),
     }
 }
 
 /// Answers a solicitation.
 #[inline(always)]
-fn solicitation<'a>(pkt: Packet<'a>, port: &Port, request: Solicitation) -> Result<Next<'a>, DropReason> {
+fn solicitation(pkt: Packet<'_>, port: &Port, request: Solicitation) -> Result<Next, DropReason> {
     let mac = match lookup(port, request.target) {
-        Err(DropReason::UnknownNeigh) => return multicast::flood_request(&pkt, port).map(Next::Handled),
+        Err(DropReason::UnknownNeigh) => return Ok(Next::Flood),
         found => found?,
     };
     let is_router = maps::fdb(Network::of(port), mac).is_ok_and(|fdb| fdb.flags() & Fdb::ROUTER != 0);
     let mut pkt = pkt.resize(nd::ADVERTISEMENT_LEN)?.pull(nd::ADVERTISEMENT_LEN)?;
     request.advertisement(mac, is_router, pkt.at_mut(0)?);
-    send_reply(pkt, Counter::NdAnswered)
-}
-
-/// Sends a reply back through the port.
-#[inline(always)]
-fn send_reply<'a>(pkt: Packet<'_>, counter: Counter) -> Result<Next<'a>, DropReason> {
-    let ifindex = pkt.ifindex();
-    let verdict = helpers::redirect(pkt, ifindex)?;
-    maps::count(counter);
-    Ok(Next::Handled(verdict))
+    maps::count(Counter::NdAnswered);
+    Ok(Next::Reply)
 }
 
 /// Resolves an address. Requests for the port's own addresses get no reply.

@@ -21,6 +21,7 @@ use crate::{
 const MAX_EXTENSIONS: usize = 4;
 
 /// A VXLAN packet with valid outer headers.
+#[derive(Clone, Copy)]
 pub(crate) struct Outer {
     /// VNI in host order.
     pub(crate) vni: u32,

@@ -5,11 +5,12 @@
 //! stale packet pointer.
 
 mod family;
+mod metadata;
 mod rewrite;
 mod whole;
 pub mod xdp;
 
-use core::mem::MaybeUninit;
+use core::mem::{MaybeUninit, offset_of};
 
 use aya_ebpf::{
     bindings::{
@@ -46,6 +47,10 @@ const RECOMPUTE: u64 = 1;
 const CSUM_LEVEL_DEC: u64 = 2;
 /// The `pkt_type` of a frame addressed to the device's own MAC address.
 const PACKET_HOST: u32 = 0;
+
+/// Offsets in `__sk_buff`.
+const DATA: usize = offset_of!(__sk_buff, data);
+const DATA_END: usize = offset_of!(__sk_buff, data_end);
 
 /// `-EALREADY`.
 const EALREADY: i64 = -114;
@@ -120,8 +125,8 @@ impl<'a> Packet<'a> {
     /// The header at an offset; `Malformed` if the frame is too short.
     #[inline(always)]
     pub fn at<H: Header>(&self, offset: usize) -> Result<&H, DropReason> {
-        let start = self.ctx.data() + offset;
-        if start + H::LEN > self.ctx.data_end() {
+        let start = self.bound::<DATA>() + offset;
+        if start + H::LEN > self.bound::<DATA_END>() {
             return Err(DropReason::Malformed);
         }
         // SAFETY: the bytes from `start` lie inside the packet, as just checked, and `Header` allows any
@@ -132,8 +137,8 @@ impl<'a> Packet<'a> {
     /// The header at an offset, for writing.
     #[inline(always)]
     pub fn at_mut<H: Header>(&mut self, offset: usize) -> Result<&mut H, DropReason> {
-        let start = self.ctx.data() + offset;
-        if start + H::LEN > self.ctx.data_end() {
+        let start = self.bound::<DATA>() + offset;
+        if start + H::LEN > self.bound::<DATA_END>() {
             return Err(DropReason::Malformed);
         }
         // SAFETY: as in `at`; the borrow of `self` is unique.
@@ -153,6 +158,12 @@ impl<'a> Packet<'a> {
         if read == 0 { Some(unsafe { header.assume_init() }) } else { None }
     }
 
+    /// Like `copy`, without a helper call if the header is in the linear data.
+    #[inline(always)]
+    pub fn read<H: Header + Copy>(&self, offset: usize) -> Option<H> {
+        self.at::<H>(offset).ok().copied().or_else(|| self.copy(offset))
+    }
+
     /// Copies the frame from an offset to its end into zero-padded words; `None` if that is empty or longer than
     /// `WORDS`.
     #[expect(clippy::cast_sign_loss, reason = "the length is positive")]
@@ -164,7 +175,7 @@ impl<'a> Packet<'a> {
             return None;
         }
         // Use words: the compiler may misalign a byte array on the stack, and the verifier rejects copies of it.
-        let mut words = [0_u64; WORDS];
+        let mut words = [crate::helpers::zero(); WORDS];
         // SAFETY: the context is the one the program was called with, and `words` has room for `len` bytes.
         let read = unsafe {
             bpf_skb_load_bytes(self.skb().cast(), offset as u32, words.as_mut_ptr().cast(), len as u32)
@@ -177,7 +188,7 @@ impl<'a> Packet<'a> {
     pub fn xdp_meta(&self) -> Option<XdpMeta> {
         // SAFETY: the context is readable for as long as the program runs.
         let start = unsafe { (*self.skb()).data_meta } as usize;
-        if start + XdpMeta::LEN > self.ctx.data() {
+        if start + XdpMeta::LEN > self.bound::<DATA>() {
             return None;
         }
         // SAFETY: the bytes from `start` are metadata, as just checked, and `XdpMeta` takes any alignment and content.
@@ -202,7 +213,7 @@ impl<'a> Packet<'a> {
     /// Makes the first `len` bytes readable; `Malformed` if the frame is shorter.
     #[inline(always)]
     pub fn pull(self, len: usize) -> Result<Self, DropReason> {
-        if self.ctx.data() + len <= self.ctx.data_end() {
+        if self.bound::<DATA>() + len <= self.bound::<DATA_END>() {
             return Ok(self);
         }
         // Pulling more than the frame has would linearise all of it (`bpf_try_make_writable`).
@@ -319,75 +330,5 @@ impl<'a> Packet<'a> {
             0 => Ok(self),
             _ => Err(DropReason::KernelRefused),
         }
-    }
-
-    /// Length of the frame in bytes, with its Ethernet header.
-    #[expect(clippy::len_without_is_empty, reason = "no frame is empty")]
-    #[inline(always)]
-    pub fn len(&self) -> usize {
-        self.ctx.len() as usize
-    }
-
-    /// Payload bytes per segment of a GSO packet; 0 for other packets.
-    #[inline(always)]
-    pub fn gso_size(&self) -> usize {
-        // SAFETY: the context is readable for as long as the program runs.
-        unsafe { (*self.skb()).gso_size as usize }
-    }
-
-    /// The frame's mark.
-    #[inline(always)]
-    pub fn mark(&self) -> u32 {
-        // SAFETY: as in `gso_size`.
-        unsafe { (*self.skb()).mark }
-    }
-
-    /// Sets the mark for the programs that see the frame later.
-    #[inline(always)]
-    pub fn set_mark(&mut self, mark: u32) {
-        // SAFETY: the context is writable here for as long as the program runs (`tc_cls_act_is_valid_access`).
-        unsafe { (*self.skb()).mark = mark }
-    }
-
-    /// The frame's priority, which the host stack preserves.
-    #[inline(always)]
-    pub fn priority(&self) -> u32 {
-        // SAFETY: as in `gso_size`.
-        unsafe { (*self.skb()).priority }
-    }
-
-    /// Sets the frame's priority.
-    #[inline(always)]
-    pub fn set_priority(&mut self, priority: u32) {
-        // SAFETY: as in `set_mark`.
-        unsafe { (*self.skb()).priority = priority }
-    }
-
-    /// Interface index of the device the program is attached to.
-    #[inline(always)]
-    pub fn ifindex(&self) -> u32 {
-        // SAFETY: as in `gso_size`.
-        unsafe { (*self.skb()).ifindex }
-    }
-
-    /// Interface index of the ingress device (`skb_iif`); 0 for locally generated packets.
-    #[inline(always)]
-    pub fn ingress_ifindex(&self) -> u32 {
-        // SAFETY: as in `gso_size`.
-        unsafe { (*self.skb()).ingress_ifindex }
-    }
-
-    /// Whether a VLAN tag was moved from the frame into the skb (`skb_vlan_untag`).
-    #[inline(always)]
-    pub fn has_vlan_tag(&self) -> bool {
-        // SAFETY: as in `gso_size`.
-        unsafe { (*self.skb()).vlan_present != 0 }
-    }
-
-    /// Whether the frame's destination MAC address is the device's own.
-    #[inline(always)]
-    pub fn is_for_host(&self) -> bool {
-        // SAFETY: as in `gso_size`.
-        unsafe { (*self.skb()).pkt_type == PACKET_HOST }
     }
 }

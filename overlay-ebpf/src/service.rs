@@ -1,195 +1,175 @@
-//! Services: what a container sends to a virtual address goes to one of the service's tasks, and what that answers comes
-//! from the virtual address.
+//! Services: selects the backend of a new flow to a VIP, and checks that an existing flow may keep its backend.
 //!
-//! All of it happens at the client's port, so that no other node keeps anything for it, and the task sees who asks. Plain
-//! frames meet a flag of the FDB entry that they are looked up by anyway, and nothing else. What is behind it is in
-//! functions that are not inlined (`steps`); what they know of a packet lies in a map (`maps::Work`).
+//! This happens at the client's port, so the backend sees the client's address and replies may take any path. The
+//! connection table then remembers the choice.
 
-mod choose;
-mod connection;
-mod guest;
-mod refuse;
-mod rewrite;
-mod seen;
-mod steps;
+mod reject;
 
 use overlay_common::{
-    Counter, DropReason, MacAddr,
+    DropReason, copy, entropy,
     header::protocol,
-    map::{Fdb, Flow, Port},
+    map::{Affinity, Backend, BackendKey, ConnectionKey, Fdb, ServingKey, Vip, VipKey},
+    mark, tcp,
 };
 
-pub(crate) use self::seen::Seen;
-use self::steps::{DONE, GUEST, NEW, Outcome, REFUSED, SCTP, UNKNOWN};
+pub(crate) use self::reject::reject;
 use crate::{
-    Verdict, helpers, inner, maps,
-    maps::{Found, Network},
-    packet::Packet,
+    conntrack::Tracking,
+    context::Context,
+    maps::{self, Network},
+    stage::{self, Outcome, Skb},
 };
 
-/// What became of a frame that may be of a flow to a virtual address.
-pub(crate) enum Served<'a> {
-    /// It goes on the way that it was going: as it was, or to a task that the gateway sends it to.
-    Plain(Packet<'a>),
-    /// It goes on to where its task is, by the task's MAC address.
-    Translated(Packet<'a>, Fdb, Found),
-    /// It was answered, or has come back to the container itself.
-    Sent(Verdict),
+/// `Context::selection` has the backend of a new flow.
+pub(crate) const SELECTED: Outcome = -1;
+/// The existing flow keeps its backend.
+pub(crate) const KEEP: Outcome = -2;
+/// The destination is no VIP.
+pub(crate) const NO_VIP: Outcome = -3;
+/// No backend takes the flow, and the client is to be told.
+pub(crate) const REJECT: Outcome = -4;
+
+/// The result of backend selection, and its lookup keys.
+#[repr(C)]
+pub(crate) struct Selection {
+    /// The backend, with its port.
+    pub(crate) backend: Backend,
+    /// The backend set, whose VNI is that of the VIP's network, and the index in it.
+    pub(crate) key: BackendKey,
+    serving: ServingKey,
+    client: ConnectionKey,
+    affinity: Affinity,
 }
 
-/// Translates what a container sends, where it is of a flow to a virtual address; `fdb` is what the table says of its
-/// destination.
+/// Selects the backend of the flow in `Context::tracking`. `has_backend`: the flow has one, which may be stale.
+#[unsafe(export_name = "service_select")]
+#[inline(never)]
+pub(crate) extern "C" fn select(skb: Skb, has_backend: u64) -> Outcome {
+    stage::run(skb, |pkt, Context { source, hop, tracking, selection, .. }| {
+        let key = tracking.key();
+        let has_ports = matches!(key.protocol, protocol::TCP | protocol::UDP | protocol::SCTP);
+        let set = &mut selection.key.vip;
+        *set = VipKey::all(source.vni, key.dst);
+        let Some((lists_ports, missing)) = locate(hop.fdb, set) else { return Ok(NO_VIP) };
+        if lists_ports && has_ports {
+            (set.protocol, set.port, set.clients) = (key.protocol, key.dst_port, clients(pkt.mark()));
+        } else if missing == NO_VIP {
+            return Ok(NO_VIP);
+        }
+        let Some(vip) = find(set) else { return Ok(missing) };
+        // 0: each backend has its own port.
+        let mut port = [0; 2];
+        if !vip.has(Vip::OWN_BACKENDS) {
+            (set.protocol, set.port) = (0, [0; 2]);
+            port = if vip.target == [0; 2] || !has_ports { key.dst_port } else { vip.target };
+        }
+        if has_backend != 0 && selection.may_keep(tracking, &vip, port) {
+            return Ok(KEEP);
+        }
+        if vip.backends == 0 {
+            return if vip.has(Vip::DROPS_IF_EMPTY) { Err(DropReason::NoBackend) } else { Ok(REJECT) };
+        }
+        selection.pick(tracking, &vip)?;
+        if !vip.has(Vip::OWN_BACKENDS) {
+            selection.backend.port = port;
+        }
+        Ok(SELECTED)
+    })
+}
+
+/// Finds the network of the VIP in `key`, given the frame's FDB entry, and writes its VNI to `key`. Returns whether the
+/// service lists its ports, and the outcome for other ports.
 #[inline(always)]
-pub(crate) fn from_container<'a>(
-    pkt: Packet<'a>,
-    port: &Port,
-    flow: &inner::Flow,
-    fdb: Fdb,
-) -> Result<Served<'a>, DropReason> {
-    if !concerns(&pkt, flow, fdb) {
-        return Ok(Served::Plain(pkt));
+fn locate(fdb: Fdb, key: &mut VipKey) -> Option<(bool, Outcome)> {
+    let fdb = match fdb.delivery() {
+        Fdb::GATEWAY if fdb.flags() & Fdb::SERVICES != 0 => {
+            let Some(route) = maps::route(key.vni, key.vip).filter(|route| !route.next.is_unicast()) else {
+                // An address outside all subnets has no FDB entry. Kubernetes has its VIPs there.
+                return maps::vip(key).map(|all| (true, if all.has(Vip::SHARED) { NO_VIP } else { REJECT }));
+            };
+            let (_, fdb) =
+                maps::endpoint(Network::of_route(route), key.vip).filter(|_| route.vni != key.vni)?;
+            key.vni = route.vni;
+            fdb
+        }
+        _ => fdb,
+    };
+    (fdb.delivery() == Fdb::SERVICE).then_some((fdb.to() == Fdb::NAMED, REJECT))
+}
+
+/// The kind of client, by the mark that our firewall rules gave its packet.
+#[inline(always)]
+const fn clients(mark: u32) -> u8 {
+    match mark::firewall(mark) {
+        mark::PUBLISHED => VipKey::EXTERNAL,
+        mark::PUBLISHED_FROM_NODE => VipKey::NODE,
+        _ => VipKey::INTERNAL,
     }
-    let (is_service, is_routed) = (fdb.delivery() == Fdb::SERVICE, fdb.delivery() == Fdb::GATEWAY);
-    let guest = if port.flags & Port::INGRESS == 0 { 0 } else { GUEST };
-    let mut outcome = steps::find(pkt.skb(), u64::from(is_service) | guest);
-    if outcome == NEW {
-        let to = match fdb.delivery() {
-            Fdb::SERVICE => steps::service(port.vni(), fdb),
-            Fdb::GATEWAY => steps::routed(u64::from(port.vni())),
-            _ => 0,
-        };
-        outcome = if to != 0 { steps::choose(pkt.skb(), to) } else { steps::look_alike() };
-        if outcome == DONE {
-            outcome = steps::claim();
+}
+
+/// Looks up a port of a VIP, falling back to the entries of other kinds of clients.
+#[inline(always)]
+fn find(key: &mut VipKey) -> Option<Vip> {
+    for _ in VipKey::INTERNAL..VipKey::NODE {
+        if key.clients != VipKey::INTERNAL && maps::vip(key).is_none() {
+            key.clients -= 1;
         }
     }
-    match outcome {
-        DONE => {}
-        UNKNOWN => return Ok(Served::Plain(pkt)),
-        REFUSED => return refuse(pkt, port.vni()).map(Served::Sent),
-        reason => return Err(reason_of(reason)),
-    }
-    steps::follow();
-    let pkt = rewritten(pkt)?;
-    let work = maps::work()?;
-    if work.flow.state & Flow::HAIRPIN != 0 {
-        return give_back(pkt, port).map(Served::Sent);
-    }
-    if is_routed {
-        return Ok(Served::Plain(pkt));
-    }
-    let task = Found(MacAddr::new(work.flow.mac.octets()));
-    // Also where that is known from before: the stack has no room to keep it.
-    let fdb = maps::fdb(Network::of(port), task.0)?;
-    Ok(Served::Translated(pkt, fdb, task))
+    maps::vip(key)
 }
 
-/// Gives a packet back to its sender, who is the task itself or, as a host, the way to it.
-#[inline(always)]
-fn give_back(mut pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
-    let ifindex = pkt.ifindex();
-    let verdict = if port.flags & (Port::INGRESS | Port::EGRESS) == 0 {
-        helpers::redirect_peer(pkt, ifindex)?
-    } else {
-        // No other namespace is behind the host's port, so nothing clears the mark either.
-        pkt.set_mark(0);
-        helpers::redirect(pkt, ifindex)?
-    };
-    maps::count(Counter::ToLocal);
-    Ok(verdict)
-}
-
-/// Translates what a container gets, where it is of a flow to a virtual address.
-#[inline(always)]
-pub(crate) fn to_container(pkt: Packet<'_>, fdb: Fdb) -> Result<Packet<'_>, DropReason> {
-    let guest = if fdb.flags() & GUESTS == GUESTS { GUEST } else { 0 };
-    if may_translate(fdb) && steps::find_answered(pkt.skb(), u64::from(fdb.to()) | guest) == DONE {
-        return rewritten(pkt);
+impl Selection {
+    /// Whether a flow's backend still serves; `port` is the target port of a default backend set.
+    #[inline(always)]
+    fn may_keep(&mut self, tracking: &Tracking, vip: &Vip, port: [u8; 2]) -> bool {
+        let connection = tracking.connection();
+        let has_own_port = vip.has(Vip::OWN_BACKENDS);
+        let own_port = if has_own_port { connection.dst_port } else { [0; 2] };
+        self.serving = ServingKey::new(self.key.vip, connection.dst, own_port);
+        let is_new = tcp::is_syn(tracking.headers.flags);
+        (has_own_port || connection.dst_port == port)
+            && maps::serving(&self.serving).is_some_and(|serving| serving.is_draining == 0 || !is_new)
     }
-    if fdb.flags() & GUESTS == Fdb::PUBLISHED {
-        steps::note_guest(pkt.skb(), u64::from(fdb.to()));
+
+    /// Copies the backend at `key`, and returns whether it serves.
+    #[inline(always)]
+    fn load_backend(&mut self) -> bool {
+        let Some(backend) = maps::backend(&self.key) else { return false };
+        copy(&mut self.backend, backend);
+        self.serving = ServingKey::new(self.key.vip, self.backend.ip, self.backend.port);
+        maps::serving(&self.serving).is_some()
     }
-    Ok(pkt)
-}
 
-/// The flags of the host's own port where guests come by it.
-const GUESTS: u8 = Fdb::PUBLISHED | Fdb::HOST;
-
-/// The MAC address by which a guest came whom a container answers, as a number; 0: it is no guest.
-#[inline(always)]
-pub(crate) fn way_back(pkt: &Packet<'_>) -> u64 {
-    steps::way_back(pkt.skb())
-}
-
-/// Whether what the container of an entry gets may be of a translated flow.
-#[inline(always)]
-pub(crate) fn may_translate(fdb: Fdb) -> bool {
-    fdb.flags() & Fdb::SERVICES != 0 && maps::is_client(fdb.to())
-}
-
-/// Makes what a container has sent again what it was before it was translated, to be quoted to the container.
-#[inline(always)]
-pub(crate) fn as_sent(pkt: Packet<'_>) -> Result<Packet<'_>, DropReason> {
-    if maps::is_client(pkt.ifindex()) && steps::find_sent(pkt.skb()) == DONE {
-        rewritten(pkt)
-    } else {
-        Ok(pkt)
-    }
-}
-
-/// Whether what a container sends is to a virtual address, or may be of a flow to one.
-#[inline(always)]
-fn concerns(pkt: &Packet<'_>, flow: &inner::Flow, fdb: Fdb) -> bool {
-    match fdb.delivery() {
-        // It may be to a virtual address behind the gateway.
-        Fdb::GATEWAY if flow.protocol == protocol::TCP => {
-            connection::is_turn(pkt, flow.transport) || maps::is_client(pkt.ifindex())
+    /// Picks a backend by a hash of the flow, so that a flow whose entry was lost finds the same one while the backends
+    /// are unchanged.
+    #[inline(always)]
+    fn pick(&mut self, tracking: &Tracking, vip: &Vip) -> Result<(), DropReason> {
+        let key = tracking.key();
+        self.key.index = entropy::pick_index(vip.backends, key.hash());
+        // The agent may just have shortened the list, and the memory of its last entry may have been reused.
+        if !self.load_backend() {
+            self.key.index = 0;
+            if !self.load_backend() {
+                return Err(DropReason::NoBackend);
+            }
         }
-        Fdb::SERVICE | Fdb::GATEWAY => true,
-        _ => may_be_translated(pkt, flow),
+        if vip.affinity.0 == 0 {
+            return Ok(());
+        }
+        copy(&mut self.client, key);
+        self.client.src_port = [0; 2];
+        if maps::affinity(&self.client, &mut self.affinity)
+            && tracking.now.since(self.affinity.used) <= vip.affinity
+        {
+            let last = &self.affinity.backend;
+            self.serving = ServingKey::new(self.key.vip, last.ip, last.port);
+            if maps::serving(&self.serving).is_some_and(|serving| serving.is_draining == 0) {
+                copy(&mut self.backend, last);
+            }
+        }
+        copy(&mut self.affinity.backend, &self.backend);
+        (self.affinity.used, self.affinity.timeout) = (tracking.now, vip.affinity);
+        maps::set_affinity(&self.client, &self.affinity);
+        Ok(())
     }
-}
-
-/// Whether a frame to an endpoint's own address has to be looked at: it begins or ends a connection, of whose ports virtual
-/// addresses must know, or its container has flows whose ports are others.
-#[inline(always)]
-pub(crate) fn may_be_translated(pkt: &Packet<'_>, flow: &inner::Flow) -> bool {
-    match flow.protocol {
-        protocol::TCP => connection::is_turn(pkt, flow.transport) || maps::has_moved(pkt.ifindex()),
-        protocol::UDP | protocol::SCTP | protocol::ICMP | protocol::ICMPV6 => maps::is_client(pkt.ifindex()),
-        _ => false,
-    }
-}
-
-/// Gives a packet the ends that its flow has in the other view.
-#[inline(always)]
-fn rewritten(pkt: Packet<'_>) -> Result<Packet<'_>, DropReason> {
-    let outcome = match steps::rewrite(pkt.skb()) {
-        SCTP => steps::sum_sctp(pkt.skb()),
-        outcome => outcome,
-    };
-    match outcome {
-        DONE => Ok(pkt),
-        reason => Err(reason_of(reason)),
-    }
-}
-
-/// Sends a packet back to its container as the refusal of its flow.
-#[inline(always)]
-fn refuse(pkt: Packet<'_>, vni: u32) -> Result<Verdict, DropReason> {
-    let outcome = steps::refuse(pkt.skb());
-    if outcome != DONE {
-        return Err(reason_of(outcome));
-    }
-    let ifindex = pkt.ifindex();
-    let verdict = helpers::redirect(pkt, ifindex)?;
-    maps::count_drop(vni, DropReason::NoBackend);
-    maps::count(Counter::Refused);
-    Ok(verdict)
-}
-
-/// The reason that a step says.
-#[inline(always)]
-fn reason_of(outcome: Outcome) -> DropReason {
-    DropReason::decode(outcome, [DropReason::NoBackend, DropReason::Malformed])
 }

@@ -14,31 +14,31 @@ use overlay_common::{
 };
 
 use crate::{
-    Verdict, helpers,
+    context::Context,
     icmp_error::folded,
     inner::Flow,
     maps,
     packet::{ETH, Family, Packet},
-    service,
+    stage::{self, DONE, Outcome, Skb},
 };
 
-/// Replies to a packet longer than `mtu` bytes and counts it as dropped. Fails with `TooBig` if no error may be sent.
-#[inline(always)]
-pub(crate) fn reply(pkt: Packet<'_>, vni: u32, flow: &Flow, mtu: u16) -> Result<Verdict, DropReason> {
-    let pkt = service::as_sent(pkt)?;
-    let eth = *pkt.at::<Eth>(0)?;
-    let net = maps::net(vni);
-    let reply = match flow.family {
-        Family::V4 => reply_v4(pkt, net, &eth, flow, mtu),
-        Family::V6 => reply_v6(pkt, net, &eth, flow, mtu),
-        Family::Other => Err(DropReason::TooBig),
-    };
-    let pkt = reply?;
-    let port = pkt.ifindex();
-    let verdict = helpers::redirect(pkt, port)?;
-    maps::count_drop(vni, DropReason::TooBig);
-    maps::count(Counter::TooBigAnswered);
-    Ok(verdict)
+/// Rewrites a packet that exceeds `Hop::mtu` into its error, and counts it as dropped. Fails with `TooBig` if no error
+/// may be sent.
+#[unsafe(export_name = "too_big_reply")]
+#[inline(never)]
+pub(crate) extern "C" fn reply(skb: Skb) -> Outcome {
+    stage::run(skb, |pkt, Context { flow, hop, .. }| {
+        let eth = *pkt.at::<Eth>(0)?;
+        let net = maps::net(hop.vni);
+        match flow.family {
+            Family::V4 => reply_v4(pkt, net, &eth, flow, hop.mtu)?,
+            Family::V6 => reply_v6(pkt, net, &eth, flow, hop.mtu)?,
+            Family::Other => return Err(DropReason::TooBig),
+        };
+        maps::count_drop(hop.vni, DropReason::TooBig);
+        maps::count(Counter::TooBigAnswered);
+        Ok(DONE)
+    })
 }
 
 #[inline(always)]
@@ -92,5 +92,5 @@ fn reply_v6<'a>(
 /// The type of an ICMP message; `None` if the frame is too short.
 #[inline(always)]
 fn kind(pkt: &Packet<'_>, flow: &Flow) -> Option<u8> {
-    pkt.copy::<[u8; 2]>(flow.transport).map(|[kind, _]| kind)
+    pkt.copy::<[u8; 2]>(flow.transport()).map(|[kind, _]| kind)
 }

@@ -14,7 +14,7 @@ use std::{
 use ipnet::{IpNet, Ipv4Net};
 use overlay_common::{MacAddr, Vni};
 
-pub use self::vip::{BackendSet, BackendSetKey, Vip};
+pub use self::vip::{BackendSet, BackendSetKey, Clients, Vip};
 use crate::tables::event::NextHop;
 
 /// The index of a network device.

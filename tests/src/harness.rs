@@ -10,12 +10,14 @@ use aya::{
 use overlay_common::{
     Counter, DropReason,
     map::{
-        Backend, BackendCounterKey, BackendKey, DropKey, Fdb, FdbKey, Flow, FlowKey, GroupKey, Member,
-        MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Route, RouteKey, Vip, VipKey,
+        DropKey, Fdb, FdbKey, GroupKey, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Route,
+        RouteKey,
     },
     vxlan::Vtep,
 };
 use overlay_user::kernel::datapath::bpf::{OBJECT, constants};
+
+use crate::services::ServiceMaps;
 
 /// The size of `struct __sk_buff`, and the offsets of the fields that tests set.
 const CONTEXT: usize = 192;
@@ -126,13 +128,7 @@ pub struct Kernel {
     pub members: HashMap<MapData, MemberKey, Member>,
     pub nets: HashMap<MapData, u32, Net>,
     pub routes: LpmTrie<MapData, RouteKey, Route>,
-    pub vips: HashMap<MapData, VipKey, Vip>,
-    pub backends: HashMap<MapData, BackendKey, Backend>,
-    pub flows: HashMap<MapData, FlowKey, Flow>,
-    pub recent: HashMap<MapData, FlowKey, Flow>,
-    pub external_clients: HashMap<MapData, FlowKey, Flow>,
-    pub clients: Array<MapData, u64>,
-    pub backend_counters: PerCpuHashMap<MapData, BackendCounterKey, u64>,
+    pub services: ServiceMaps,
     pub groups: HashMap<MapData, GroupKey, Fdb>,
     pub replication: Array<MapData, u64>,
     pub snooped: RefCell<RingBuf<MapData>>,
@@ -157,11 +153,24 @@ fn load_with(object: &[u8], constants: &[(&str, u32)]) -> Ebpf {
     }
     // At full size the maps would take tens of MB for each test.
     for name in [
-        "FDB", "FDB_V4", "NEIGH", "MEMBERS", "NETS", "DROPS", "PORTS", "VIPS", "TASKS", "TAKEN", "FLOWS",
-        "RECENT", "GROUPS", "GUESTS",
+        "FDB",
+        "FDB_V4",
+        "NEIGH",
+        "MEMBERS",
+        "NETS",
+        "DROPS",
+        "PORTS",
+        "VIPS",
+        "BACKENDS",
+        "BACKEND_FLOWS",
+        "SERVING",
+        "FRAGMENTS",
+        "MCAST_GROUPS",
     ] {
         loader.map_max_entries(name, 4096);
     }
+    // Room for a connection from every source port. The map is not preallocated.
+    loader.map_max_entries("CONNECTIONS", 1 << 17);
     loader.load(object).expect("the object loads: root is needed")
 }
 
@@ -197,6 +206,11 @@ impl Kernel {
         Self::of(load_with(OBJECT, &constants))
     }
 
+    /// Loads the programs with the fast path turned off.
+    pub fn without_fast_path() -> Self {
+        Self::of(load_with(OBJECT, &[&constants(0)[..], &[("FAST_PATH", 0)]].concat()))
+    }
+
     fn of(mut ebpf: Ebpf) -> Self {
         Self {
             config: take(&mut ebpf, "CONFIG"),
@@ -208,16 +222,10 @@ impl Kernel {
             members: take(&mut ebpf, "MEMBERS"),
             nets: take(&mut ebpf, "NETS"),
             routes: take(&mut ebpf, "ROUTES"),
-            vips: take(&mut ebpf, "VIPS"),
-            backends: take(&mut ebpf, "TASKS"),
-            flows: take(&mut ebpf, "FLOWS"),
-            recent: take(&mut ebpf, "RECENT"),
-            external_clients: take(&mut ebpf, "GUESTS"),
-            clients: take(&mut ebpf, "CLIENTS"),
-            backend_counters: take(&mut ebpf, "TAKEN"),
-            groups: take(&mut ebpf, "GROUPS"),
-            replication: take(&mut ebpf, "COPYING"),
-            snooped: RefCell::new(take(&mut ebpf, "HEARD")),
+            services: ServiceMaps::take(&mut ebpf),
+            groups: take(&mut ebpf, "MCAST_GROUPS"),
+            replication: take(&mut ebpf, "MCAST_RATES"),
+            snooped: RefCell::new(take(&mut ebpf, "MCAST_SNOOPED")),
             counters: take(&mut ebpf, "COUNTERS"),
             drops: take(&mut ebpf, "DROPS"),
             ebpf: RefCell::new(ebpf),
@@ -313,7 +321,7 @@ impl Kernel {
 }
 
 /// Takes a map from the object, as its concrete type.
-fn take<T: TryFrom<Map>>(ebpf: &mut Ebpf, name: &str) -> T {
+pub(crate) fn take<T: TryFrom<Map>>(ebpf: &mut Ebpf, name: &str) -> T {
     let map = ebpf.take_map(name).unwrap_or_else(|| panic!("no map {name}"));
     T::try_from(map).unwrap_or_else(|_| panic!("map {name} has a different type"))
 }

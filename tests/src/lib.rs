@@ -10,6 +10,7 @@ pub mod harness;
 pub mod kubernetes;
 pub mod raw;
 pub mod ring;
+pub mod services;
 pub mod support;
 pub mod tap;
 pub mod wire;

@@ -1,17 +1,17 @@
-//! `GROUPS`, `COPYING` and `HEARD`: multicast listeners, replication rate limits, and snooped IGMP and MLD messages.
+//! `MCAST_GROUPS`, `MCAST_RATES` and `MCAST_SNOOPED`: multicast listeners, replication rate limits, and snooped IGMP and MLD messages.
 
 use super::map_type;
 use crate::Ip16;
 
 /// Maximum number of listeners in all groups.
 pub const MAX_LISTENERS: u32 = 1 << 18;
-/// Size of the ring buffer `HEARD`: room for thousands of pending reports.
+/// Size of the ring buffer `MCAST_SNOOPED`: room for thousands of pending reports.
 pub const SNOOP_RING_BYTES: u32 = 1 << 20;
-/// Number of slots in `COPYING`.
+/// Number of slots in `MCAST_RATES`.
 pub const MAX_RATE_SLOTS: u32 = 1 << 15;
 
 map_type! {
-    /// The key of `GROUPS`: an index into a list of listeners.
+    /// The key of `MCAST_GROUPS`: an index into a list of listeners.
     ///
     /// A group has two lists, one of local ports and one of VTEPs, each starting at index 0. The value is an `Fdb`.
     /// `Fdb::NONE` marks a listener that has left, and the first missing key ends the list.
@@ -48,7 +48,7 @@ impl GroupKey {
 }
 
 map_type! {
-    /// The header of a snooped IGMP or MLD message in `HEARD`. The Ethernet frame follows it.
+    /// The header of a snooped IGMP or MLD message in `MCAST_SNOOPED`. The Ethernet frame follows it.
     pub struct SnoopHeader {
         /// The VTEP that it came from; zero if it came from a port.
         pub vtep: Ip16,
@@ -70,7 +70,7 @@ impl SnoopHeader {
     }
 }
 
-/// Per-sender rate limit on replication, by GCRA as in ATM. Each copy has a cost in nanoseconds, and `COPYING` stores
+/// Per-sender rate limit on replication, by GCRA as in ATM. Each copy has a cost in nanoseconds, and `MCAST_RATES` stores
 /// the theoretical time at which a sender's copies so far would be finished.
 pub mod rate_limit {
     /// Burst tolerance: one second's worth of copies.
@@ -104,16 +104,16 @@ pub mod rate_limit {
     }
 }
 
-/// Number of `COPYING` slots for each kind of sender.
+/// Number of `MCAST_RATES` slots for each kind of sender.
 const SENDERS: u32 = MAX_RATE_SLOTS / 4;
 
-/// A port's slot in `COPYING`. Ports may share a slot, and so may VTEPs.
+/// A port's slot in `MCAST_RATES`. Ports may share a slot, and so may VTEPs.
 #[inline(always)]
 pub const fn port_rate_slot(ifindex: u32) -> u32 {
     ifindex & (SENDERS - 1)
 }
 
-/// A VTEP's slot in `COPYING`.
+/// A VTEP's slot in `MCAST_RATES`.
 #[inline(always)]
 pub const fn vtep_rate_slot(vtep: Ip16) -> u32 {
     // After multiplication, only the upper bits depend on the whole address.

@@ -11,30 +11,33 @@ use overlay_common::{
     icmp,
 };
 
-use super::{
-    is_icmp,
-    outcome::{Outcome, REPLIED, with_error},
-};
+use super::is_icmp;
 use crate::{
     inner::Flow,
     packet::{ETH, Family, Packet},
 };
 
-/// Turns a packet addressed to the gateway into its reply, in place.
+/// Whether a packet may be an echo request, or a later fragment of one.
 #[inline(always)]
-pub(super) fn reply(pkt: Packet<'_>, flow: &Flow) -> Result<Outcome, DropReason> {
-    let mut pkt = pkt;
-    let is_v6 = flow.family == Family::V6;
-    let is_later = if is_v6 {
-        flow.protocol == protocol::FRAGMENT
+pub(super) fn may_be_request(pkt: &Packet<'_>, flow: &Flow) -> Result<bool, DropReason> {
+    Ok(is_later_fragment(pkt, flow)? || is_icmp(flow.protocol))
+}
+
+#[inline(always)]
+fn is_later_fragment(pkt: &Packet<'_>, flow: &Flow) -> Result<bool, DropReason> {
+    if flow.family == Family::V6 {
+        Ok(flow.protocol == protocol::FRAGMENT)
     } else {
-        fragment::is_later_v4(pkt.at::<Ipv4Hdr>(ETH)?.frags)
-    };
-    if !is_later {
-        if !is_icmp(flow.protocol) {
-            return Ok(with_error(DropReason::ForGateway, icmp::Error::NoPort));
-        }
-        let message = pkt.at_mut::<[u8; 4]>(flow.transport)?;
+        Ok(fragment::is_later_v4(pkt.at::<Ipv4Hdr>(ETH)?.frags))
+    }
+}
+
+/// Turns an echo request into its reply, in place.
+#[inline(always)]
+pub(super) fn reply(mut pkt: Packet<'_>, flow: &Flow) -> Result<(), DropReason> {
+    let is_v6 = flow.family == Family::V6;
+    if !is_later_fragment(&pkt, flow)? {
+        let message = pkt.at_mut::<[u8; 4]>(flow.transport())?;
         let request_type = message[0];
         let reply_type = match (is_v6, request_type) {
             (false, icmp::ECHO_V4) => icmp::ECHO_REPLY_V4,
@@ -54,5 +57,5 @@ pub(super) fn reply(pkt: Packet<'_>, flow: &Flow) -> Result<Outcome, DropReason>
     }
     let eth = pkt.at_mut::<Eth>(0)?;
     mem::swap(&mut eth.src, &mut eth.dst);
-    Ok(REPLIED)
+    Ok(())
 }

@@ -1,32 +1,26 @@
 //! The gateway's fast path: to a routed network, to another node's pod CIDR, or to egress. See `crate::fast_path`.
-//!
-//! Any packet that needs more checks is left untouched. A packet is changed only once nothing can fail.
 
-use aya_ebpf::{bindings::__sk_buff, programs::TcContext};
 use overlay_common::{
-    MacAddr,
+    Counter, DropReason, MacAddr,
+    header::Eth,
     map::{Fdb, Net, pod_mac},
+    mark,
 };
 
-use super::{
-    next_hop,
-    steps::{self, MtuCheck, RouteInput},
-};
+use super::route::{check_hop, decrement_ttl, destination};
 use crate::{
+    context::{Context, Hop},
     inner::Flow,
     maps::{self, Network},
-    packet::{Family, Packet},
-    service,
+    packet::Packet,
+    stage::{self, DONE, Outcome, Skb},
 };
 
-/// The packet is unchanged and needs the slow path.
-const SLOW_PATH: u64 = u64::MAX;
+/// The packet is unchanged and needs the general path.
+const GENERAL: Outcome = -2;
 
-/// Flags passed to `send` with the protocol: local delivery is allowed, and the network has VIPs.
-const LOCAL: u64 = 1 << 8;
-const HAS_VIPS: u64 = 1 << 9;
-
-/// Routes a fast-path packet addressed to the FDB entry `gateway`. Returns the next hop's VNI and FDB entry.
+/// Routes a fast-path packet addressed to the FDB entry `gateway`. Returns the next hop's VNI and FDB entry, for which
+/// the packet has then been rewritten. Without `local`, only to other nodes.
 #[inline(always)]
 pub(crate) fn route_fast(
     pkt: &Packet<'_>,
@@ -35,54 +29,57 @@ pub(crate) fn route_fast(
     gateway: Fdb,
     local: bool,
 ) -> Option<(u32, Fdb)> {
-    let has_vips = gateway.flags() & Fdb::SERVICES != 0;
-    let args = u64::from(flow.protocol) | if local { LOCAL } else { 0 } | if has_vips { HAS_VIPS } else { 0 };
-    let packed = send(pkt.skb(), u64::from(vni), args, flow.transport as u64);
-    (packed != SLOW_PATH).then(|| next_hop::unpack(packed))
+    maps::context().ok()?.flow = *flow;
+    let has_vips = gateway.flags() & Fdb::SERVICES;
+    if forward(pkt.skb(), u64::from(vni), u64::from(has_vips), u64::from(local)) != DONE {
+        return None;
+    }
+    maps::context().ok().map(|context| (context.hop.vni, context.hop.fdb))
 }
 
-#[unsafe(export_name = "gateway_straight")]
+#[unsafe(export_name = "gateway_fast")]
 #[inline(never)]
-extern "C" fn send(skb: *mut __sk_buff, vni: u64, args: u64, transport: u64) -> u64 {
-    let ctx = TcContext::new(skb);
-    let transport = transport as usize & steps::MAX_OFFSET;
-    let flow = |family| Flow { family, tos: 0, hash: 0, protocol: args as u8, transport };
-    find(Packet::new(&ctx), vni as u32, flow, args).unwrap_or(SLOW_PATH)
+extern "C" fn forward(skb: Skb, vni: u64, has_vips: u64, local: u64) -> Outcome {
+    stage::run(skb, |pkt, Context { flow, hop, .. }| {
+        if decide(&pkt, flow, vni as u32, has_vips != 0, hop).is_none()
+            || hop.fdb.delivery() == Fdb::PEER && local == 0
+        {
+            return Ok(GENERAL);
+        }
+        rewrite(pkt, flow, hop)
+    })
 }
 
 #[inline(always)]
-fn find(pkt: Packet<'_>, vni: u32, flow: impl Fn(Family) -> Flow, args: u64) -> Option<u64> {
-    let RouteInput { family, to, ttl } = RouteInput::read(&pkt).ok()?;
+fn decide(pkt: &Packet<'_>, flow: &Flow, vni: u32, has_vips: bool, hop: &mut Hop) -> Option<()> {
+    let (to, ttl) = destination(pkt).ok()?;
     let route = maps::route(vni, to).filter(|_| ttl > 1)?;
     let network = Network::of_route(route);
-    let (mac, fdb) = if route.next.is_unicast() {
+    (hop.dst, hop.fdb) = if route.next.is_unicast() {
         // A link-local address belongs to a local endpoint, although only the default route matches it.
         if MacAddr::from_link_local(to).is_some() {
             return None;
         }
         (pod_mac(route.next.word(), route.pod_mask, to), maps::fdb(network, route.next).ok()?)
-    } else if args & HAS_VIPS != 0 && maps::net(vni)?.flags & Net::PUBLISHED != 0 {
+    } else if has_vips && maps::net(vni)?.flags & Net::PUBLISHED != 0 {
         // It may be a reply to an external client, which must take the return path.
         return None;
     } else {
         maps::endpoint(network, to)?
     };
-    // Egress through a host with published ports is slow path: the packet may be for an external client or a service.
-    let needs_slow_path = if fdb.delivery() == Fdb::PEER {
-        args & LOCAL == 0
-            || fdb.flags() & Fdb::PUBLISHED != 0
-            || fdb.to() == pkt.ifindex()
-            || service::may_translate(fdb)
-    } else {
-        fdb.flags() & Fdb::ENCRYPTED != 0
-    };
-    if needs_slow_path {
+    // A packet for a host with published ports may be for an external client or a VIP.
+    let unusual = if hop.fdb.delivery() == Fdb::PEER { Fdb::PUBLISHED } else { Fdb::ENCRYPTED };
+    if hop.fdb.flags() & unusual != 0 || mark::needs_return_path(pkt.mark()) {
         return None;
     }
-    let Ok(MtuCheck::Fits) = steps::check_mtu(&pkt, route.vni, route.mtu, fdb, &flow(family)) else {
-        return None;
-    };
-    steps::rewrite(pkt, family, (route.pod_mask == 0).then_some(&route.gateway), &MacAddr::from_word(mac))
-        .ok()?;
-    Some(next_hop::pack(route.vni, fdb))
+    (hop.vni, hop.src) = (route.vni, if route.pod_mask == 0 { route.gateway.word() } else { 0 });
+    matches!(check_hop(pkt, flow, route.mtu, hop), Ok(DONE)).then_some(())
+}
+
+#[inline(always)]
+fn rewrite(pkt: Packet<'_>, flow: &Flow, hop: &Hop) -> Result<Outcome, DropReason> {
+    let mut pkt = decrement_ttl(pkt, flow.family)?;
+    hop.write_macs(pkt.at_mut::<Eth>(0)?);
+    maps::count(Counter::Routed);
+    Ok(DONE)
 }

@@ -5,18 +5,20 @@ use aya_ebpf::{
     macros::map,
     maps::{Array, HashMap, PerCpuArray, RingBuf},
 };
-use overlay_common::map::{
-    Fdb, GroupKey, MAX_LISTENERS, MAX_RATE_SLOTS, SNOOP_RING_BYTES, SnoopHeader, rate_limit,
+use overlay_common::{
+    Ip16,
+    map::{Fdb, GroupKey, MAX_LISTENERS, MAX_RATE_SLOTS, SNOOP_RING_BYTES, SnoopHeader, rate_limit},
 };
 
 use super::NO_PREALLOC;
+use crate::helpers;
 
 #[map]
-static GROUPS: HashMap<GroupKey, Fdb> = HashMap::with_max_entries(MAX_LISTENERS, NO_PREALLOC);
+static MCAST_GROUPS: HashMap<GroupKey, Fdb> = HashMap::with_max_entries(MAX_LISTENERS, NO_PREALLOC);
 #[map]
-static COPYING: Array<u64> = Array::with_max_entries(MAX_RATE_SLOTS, 0);
+static MCAST_RATES: Array<u64> = Array::with_max_entries(MAX_RATE_SLOTS, 0);
 #[map]
-static HEARD: RingBuf = RingBuf::with_byte_size(SNOOP_RING_BYTES, 0);
+static MCAST_SNOOPED: RingBuf = RingBuf::with_byte_size(SNOOP_RING_BYTES, 0);
 /// Number of copies made of the current frame. Kept in a map, whose contents the verifier does not track: on the stack
 /// it would explore every value.
 #[map]
@@ -39,19 +41,21 @@ pub(crate) struct Message {
 #[inline(always)]
 pub(crate) fn listener(key: &GroupKey) -> Option<Fdb> {
     // SAFETY: as in `super::port`.
-    unsafe { GROUPS.get(key) }.copied()
+    unsafe { MCAST_GROUPS.get(key) }.copied()
 }
 
 /// Whether a network has multicast enabled. Its broadcast list then has at least one local port, possibly the sender's.
 #[inline(always)]
 pub(crate) fn has_multicast(vni: u32) -> bool {
-    listener(&GroupKey::new(vni, GroupKey::ALL, false, 0)).is_some()
+    const _: () = assert!(matches!(GroupKey::ALL.halves(), (0, 0)));
+    let zero = helpers::zero();
+    listener(&GroupKey::new(vni, Ip16::from_halves(zero, zero), false, 0)).is_some()
 }
 
-/// Whether the sender in this `COPYING` slot is within its rate limit.
+/// Whether the sender in this `MCAST_RATES` slot is within its rate limit.
 #[inline(always)]
 pub(crate) fn is_within_rate(slot: u32) -> bool {
-    let Some(due) = COPYING.get_ptr(slot) else { return false };
+    let Some(due) = MCAST_RATES.get_ptr(slot) else { return false };
     // SAFETY: the pointer is to an aligned word that is never freed. Volatile, because other CPUs write it
     // concurrently.
     rate_limit::allows(unsafe { due.read_volatile() }, now())
@@ -60,7 +64,7 @@ pub(crate) fn is_within_rate(slot: u32) -> bool {
 /// Charges copies to a sender's rate limit. A concurrent update may be lost, which loosens the limit slightly.
 #[inline(always)]
 pub(crate) fn charge_rate(slot: u32, copies: u64, cost: u64) {
-    if let Some(due) = COPYING.get_ptr_mut(slot) {
+    if let Some(due) = MCAST_RATES.get_ptr_mut(slot) {
         // SAFETY: as in `is_within_rate`.
         let before = unsafe { due.read_volatile() };
         // SAFETY: as above.
@@ -69,7 +73,7 @@ pub(crate) fn charge_rate(slot: u32, copies: u64, cost: u64) {
 }
 
 #[inline(always)]
-pub(crate) fn now() -> u64 {
+fn now() -> u64 {
     // SAFETY: the helper takes no arguments and returns a number.
     unsafe { bpf_ktime_get_ns() }
 }
@@ -95,7 +99,11 @@ pub(crate) fn submit(message: &mut Message, len: usize) -> bool {
     let size = (size_of::<SnoopHeader>() + len) as u64;
     // SAFETY: the map is a ring buffer, and the message is at least `size` bytes long.
     unsafe {
-        bpf_ringbuf_output((&raw const HEARD).cast_mut().cast(), core::ptr::from_mut(message).cast(), size, 0)
-            == 0
+        bpf_ringbuf_output(
+            (&raw const MCAST_SNOOPED).cast_mut().cast(),
+            core::ptr::from_mut(message).cast(),
+            size,
+            0,
+        ) == 0
     }
 }

@@ -1,4 +1,4 @@
-//! Multicast replication. A separate BPF function, for its own stack frame: see `service::steps`.
+//! Multicast replication. A separate BPF function, for its own stack frame: see `stage`.
 
 use core::ffi::c_void;
 
@@ -10,7 +10,7 @@ use overlay_common::{
 };
 
 use super::recipients::{self, Recipients};
-use crate::{helpers, maps, packet::Packet};
+use crate::{deliver, helpers, maps, packet::Packet};
 
 /// The frame has been handled. The other outcomes are `FOR_AGENT` and the `DropReason` numbers.
 pub(super) const DONE: i64 = -1;
@@ -19,7 +19,7 @@ pub(super) const FOR_AGENT: i64 = -2;
 
 /// Replicates a frame to its listeners. The sender is the port `ifindex` or, if that is 0, the VTEP whose address is
 /// `high` and `low`.
-#[unsafe(export_name = "groups_spread")]
+#[unsafe(export_name = "multicast_replicate")]
 #[inline(never)]
 pub(super) extern "C" fn replicate(skb: *mut __sk_buff, vni: u64, ifindex: u64, high: u64, low: u64) -> i64 {
     let ctx = TcContext::new(skb);
@@ -27,7 +27,7 @@ pub(super) extern "C" fn replicate(skb: *mut __sk_buff, vni: u64, ifindex: u64, 
     step(Packet::new(&ctx), vni as u32, ifindex as u32, index).unwrap_or_else(|reason| reason as i64)
 }
 
-/// The sender's rate limit slot in `COPYING`. The sender is a port or, if `ifindex` is 0, a VTEP.
+/// The sender's rate limit slot in `MCAST_RATES`. The sender is a port or, if `ifindex` is 0, a VTEP.
 #[inline(always)]
 pub(super) const fn rate_slot(ifindex: u32, vtep: Ip16) -> u32 {
     if ifindex == 0 { vtep_rate_slot(vtep) } else { port_rate_slot(ifindex) }
@@ -99,7 +99,7 @@ extern "C" fn to_port(index: u64, walk: *mut Walk) -> u64 {
     };
     if fdb.delivery() == Fdb::PEER && fdb.to() != walk.ifindex {
         let ctx = TcContext::new(walk.skb);
-        if helpers::send_copy(&Packet::new(&ctx), fdb.to()) {
+        if deliver::copy(&Packet::new(&ctx), fdb) {
             maps::count(if walk.ifindex == 0 { Counter::FromUnderlay } else { Counter::ToLocal });
         } else {
             maps::count_drop(walk.vni, DropReason::KernelRefused);

@@ -10,7 +10,7 @@ use super::replicate::{DONE, rate_slot};
 use crate::{maps, packet::Packet};
 
 /// Queues a message for the agent without blocking. The arguments identify the sender, as for `replicate`.
-#[unsafe(export_name = "groups_hear")]
+#[unsafe(export_name = "multicast_snoop")]
 #[inline(never)]
 pub(super) extern "C" fn snoop(skb: *mut __sk_buff, vni: u64, ifindex: u64, high: u64, low: u64) -> i64 {
     let vtep = Ip16::from_halves(high, low);

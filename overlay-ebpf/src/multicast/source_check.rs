@@ -23,7 +23,7 @@ use crate::{
 
 /// Checks a frame from the VTEP whose address is `high` and `low`. Returns `DONE` or a `DropReason` number. A separate
 /// BPF function, like `replicate`.
-#[unsafe(export_name = "groups_guard")]
+#[unsafe(export_name = "multicast_check")]
 #[inline(never)]
 pub(super) extern "C" fn check_source(skb: *mut __sk_buff, vni: u64, high: u64, low: u64) -> i64 {
     let ctx = TcContext::new(skb);

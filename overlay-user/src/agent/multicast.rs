@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_common::MacAddr;
+use overlay_common::{MacAddr, Vni};
 use tokio::{
     select,
     time::{MissedTickBehavior, interval, sleep},
@@ -92,10 +92,14 @@ impl Multicast {
     }
 
     /// Adopts the installed listeners. Must run before the first sync, which would remove them.
-    pub(super) fn restore(&mut self, state: &mut State, installed: &Tables) {
+    pub(super) fn restore(
+        &mut self,
+        state: &mut State,
+        installed: impl Iterator<Item = (Vni, Group, Listener)>,
+    ) {
         self.machine.set_members(&state.multicast_members());
-        self.machine.restore(installed.listeners.keys().filter_map(|(vni, group, listener)| match group {
-            Group::Multicast(group) => Some((*vni, *group, *listener)),
+        self.machine.restore(installed.filter_map(|(vni, group, listener)| match group {
+            Group::Multicast(group) => Some((vni, group, listener)),
             Group::All | Group::UnknownNeigh => None,
         }));
         self.update_state(state);
@@ -205,7 +209,7 @@ mod tests {
         );
         let installed = Tables { listeners: [(entry, false)].into(), ..Tables::default() };
         let mut multicast = Multicast::new(state.underlay().expect("known").vteps);
-        multicast.restore(&mut state, &installed);
+        multicast.restore(&mut state, installed.listeners.keys().copied());
         assert!(state.tables().expect("known").listeners.contains_key(&entry));
         state.apply(Event::PortDown { id });
         let mut reconciler = Reconciler::new(Fake::new()).expect("reads");

@@ -131,7 +131,8 @@ impl Agent {
             .restore(&mut self.state, &self.host)
             .await
             .context("cannot list the network devices")?;
-        self.multicast.restore(&mut self.state, self.reconciler.installed());
+        let listeners = self.reconciler.installed().listeners.keys().copied();
+        self.multicast.restore(&mut self.state, listeners.chain(self.reconciler.datapath.active_listeners()));
         self.release_unbound().await;
         self.remove_orphans().await;
         Firewall::restore(&mut self.state);

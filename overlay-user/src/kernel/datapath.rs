@@ -13,6 +13,7 @@ use crate::{
 };
 
 pub mod bpf;
+pub mod connections;
 pub mod fake;
 
 /// Above this many steps, cloning the desired tables is cheaper than replaying each step on the installed ones.

@@ -28,12 +28,8 @@ fn map_sizes_are_in_the_manual() {
             ("Route entries, in all networks", map::MAX_ROUTES),
             ("VIP ports; a VIP that forwards all ports counts once", map::MAX_VIPS),
             ("Backends, of all VIPs", map::MAX_BACKENDS),
-            ("Connections from one node's containers to services", map::MAX_FLOWS / 2),
-            (
-                "Connectionless flows, such as UDP, from one node's containers to services",
-                map::MAX_RECENT / 2,
-            ),
-            ("Flow entries for external clients on one node", map::MAX_EXTERNAL_FLOWS),
+            ("Established connections on one node, at the largest `connections.max`", map::MAX_CONNECTIONS),
+            ("Fragmented datagrams of tracked flows, in transit on one node", map::MAX_FRAGMENTED),
             ("Multicast listeners known to one node, in all groups", map::MAX_LISTENERS),
         ],
     );

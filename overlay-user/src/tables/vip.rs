@@ -1,7 +1,7 @@
 //! The VIP table.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
 
@@ -12,18 +12,22 @@ use crate::cluster::{Protocol, ServicePort};
 /// The backends of a VIP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vip {
-    /// The ports that `backends` serve; empty for all ports.
+    /// The ports that `backends` serve, sorted; empty for all ports.
     pub ports: Vec<ServicePort>,
     /// The addresses of the backends.
     pub backends: Vec<(IpAddr, MacAddr)>,
     /// Ports with their own backends.
     pub backend_sets: BTreeMap<BackendSetKey, BackendSet>,
+    /// Whether the address has other uses, so that only the ports of `backend_sets` are translated and none is
+    /// rejected. Only for addresses behind the gateway.
+    pub is_shared: bool,
 }
 
 impl Vip {
     /// The number of backends, including those of all backend sets.
     pub fn size(&self) -> usize {
-        self.backends.len() + self.backend_sets.values().map(|set| set.backends.len()).sum::<usize>()
+        self.backends.len()
+            + self.backend_sets.values().map(|set| set.backends.len() + set.draining.len()).sum::<usize>()
     }
 }
 
@@ -34,15 +38,31 @@ pub struct BackendSetKey {
     pub protocol: Protocol,
     /// The port on the VIP.
     pub port: u16,
-    /// Whether the set is only for external clients.
-    pub external: bool,
+    /// The clients that the set is for.
+    pub clients: Clients,
+}
+
+/// A kind of client. One without a backend set of its own uses that of the kind before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clients {
+    /// Those that address the VIP itself.
+    Internal,
+    /// External clients of a published port or an external IP.
+    External,
+    /// This host and its pods, as clients of a published port or an external IP.
+    Node,
 }
 
 /// The backends of one port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackendSet {
     /// Each backend, with the MAC address of its next hop.
     pub backends: Vec<(SocketAddr, MacAddr)>,
+    /// Backends that keep their flows but get no new ones. None of them is in `backends`. Established TCP connections
+    /// keep their backend in any case.
+    pub draining: BTreeSet<SocketAddr>,
+    /// Whether packets are dropped, instead of rejected, while `backends` is empty.
+    pub drops_if_empty: bool,
     /// The session affinity timeout in seconds; 0 for no affinity.
     pub affinity: u32,
 }

@@ -10,8 +10,8 @@ use aya::{
 use overlay_common::{
     MacAddr, Vni,
     map::{
-        Backend, BackendKey, Fdb, FdbKey, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Prefix,
-        Slice, Vip, VipKey,
+        Backend, Fdb, FdbKey, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Prefix, Slice, Vip,
+        VipKey,
     },
     vxlan::{Route, Vtep},
 };
@@ -19,6 +19,7 @@ use overlay_lab::{
     Family,
     fixture::{OWN, endpoint_addrs, over_v6, vtep},
 };
+use overlay_tests::services::ServiceMaps;
 
 pub(crate) use overlay_lab::fixture::{
     ANCHOR_VNI, ENCRYPTED_VNI, EndpointAddrs, FOREIGN_VNI, NAMED, NOBODY, OTHER_VNI, OUR_VTEP, OUR_VTEP_V6,
@@ -120,7 +121,7 @@ pub(crate) fn fill(ebpf: &mut Ebpf, devices: &Devices) -> Result<()> {
         }
     }
     endpoints(ebpf, devices)?;
-    services(ebpf)?;
+    services(ebpf);
     let own = [Prefix::new(LOCAL.v4.into(), 32), Prefix::new(LOCAL.v6.into(), 128)];
     let number = Vni::new(VNI).map_err(|error| anyhow!("{error}"))?;
     let port = Port::new(number, &[LOCAL.mac], &own, 0).context("too many addresses for a port")?;
@@ -162,21 +163,20 @@ fn endpoints(ebpf: &mut Ebpf, devices: &Devices) -> Result<()> {
 }
 
 /// Writes the VIPs and backends.
-fn services(ebpf: &mut Ebpf) -> Result<()> {
-    let mut vips: HashMap<MapData, VipKey, Vip> = take(ebpf, "VIPS")?;
-    let mut backends: HashMap<MapData, BackendKey, Backend> = take(ebpf, "TASKS")?;
+fn services(ebpf: &mut Ebpf) {
+    let mut maps = ServiceMaps::take(ebpf);
     for family in Family::ALL {
         let ip = |endpoint: &EndpointAddrs| match family {
             Family::V4 => IpAddr::from(endpoint.v4).into(),
             Family::V6 => IpAddr::from(endpoint.v6).into(),
         };
-        let key = BackendKey::new(VipKey::all(VNI, ip(&SERVICE)), 0);
-        backends.insert(key, Backend::new(ip(&REMOTE), REMOTE.mac), 0)?;
-        for (vip, count) in [(SERVICE, 1), (EMPTY, 0)] {
-            vips.insert(VipKey::all(VNI, ip(&vip)), Vip::new(count, [0; 2]), 0)?;
-        }
+        maps.set(
+            VipKey::all(VNI, ip(&SERVICE)),
+            Vip::new(1, [0; 2]),
+            &[Backend::new(ip(&REMOTE), REMOTE.mac)],
+        );
+        maps.set(VipKey::all(VNI, ip(&EMPTY)), Vip::new(0, [0; 2]), &[]);
     }
-    Ok(())
 }
 
 /// Takes a typed map out of the object.

@@ -7,6 +7,7 @@
 mod anchor;
 mod anti_spoofing;
 mod arp;
+mod connections;
 mod dhcp;
 mod ecn;
 mod encrypted;
@@ -29,6 +30,7 @@ mod services;
 mod services_flows;
 mod size;
 mod slices;
+mod stack;
 mod to_underlay;
 mod too_big;
 mod underlay_deliver;

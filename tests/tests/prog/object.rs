@@ -15,9 +15,27 @@ use overlay_tests::{
 };
 use overlay_user::kernel::datapath::bpf::OBJECT;
 
-const MAPS: [&str; 18] = [
-    "CONFIG", "PORTS", "FDB", "FDB_V4", "NEIGH", "VTEPS", "MEMBERS", "NETS", "COUNTERS", "DROPS", "VIPS",
-    "TASKS", "TAKEN", "FLOWS", "RECENT", "CLIENTS", "GUESTS", "ROUTES",
+const MAPS: [&str; 20] = [
+    "CONFIG",
+    "PORTS",
+    "FDB",
+    "FDB_V4",
+    "NEIGH",
+    "VTEPS",
+    "MEMBERS",
+    "NETS",
+    "COUNTERS",
+    "DROPS",
+    "VIPS",
+    "BACKENDS",
+    "BACKEND_FLOWS",
+    "CONNECTIONS",
+    "CT_LRU",
+    "CT_LRU_EXTERNAL",
+    "CT_PORTS",
+    "SERVING",
+    "MCAST_SNOOPED",
+    "ROUTES",
 ];
 /// The kernel truncates names to 15 characters (`BPF_OBJ_NAME_LEN`).
 const MAX_NAME_LEN: usize = 15;
@@ -82,7 +100,7 @@ fn the_kernel_knows_the_programs_by_name() {
 }
 
 /// The program's instructions after the verifier has rewritten them.
-fn translated(hook: Hook) -> String {
+pub(crate) fn translated(hook: Hook) -> String {
     // Keeps the program loaded during the dump.
     let mut ebpf = load(0);
     let id = program(&mut ebpf, hook).info().expect("loaded").id();

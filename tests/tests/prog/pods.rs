@@ -3,26 +3,26 @@
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    thread,
-    time::Duration,
 };
 
 use aya::maps::lpm_trie::Key;
 use overlay_common::{
     DropReason, MacAddr,
+    conntrack::Seconds,
     header::protocol,
-    map::{Backend, BackendKey, Fdb, Route, RouteKey, Slice, Vip, VipKey},
+    map::{Backend, Fdb, Route, RouteKey, Slice, Vip, VipKey},
     mark,
 };
 use overlay_tests::{
     fixture::{EndpointAddrs, OWN, VNI},
     frames::read,
-    harness::{Event, Hook, Kernel},
+    harness::{Event, Hook, Kernel, Verdict},
 };
 
 use crate::{
     external_clients::{self, GATEWAY, client, marked, tcp_v6},
     services::{delivered, tcp},
+    services_flows::source_port,
 };
 
 /// A pod in another node's pod CIDR. Only that node's host endpoint is in the maps.
@@ -34,6 +34,7 @@ const fn pod(number: u8) -> EndpointAddrs {
     }
 }
 
+const INTERNAL: u8 = VipKey::INTERNAL;
 const HOST: EndpointAddrs = pod(2);
 const SERVICE: EndpointAddrs = EndpointAddrs { v4: Ipv4Addr::new(10, 96, 0, 9), ..GATEWAY };
 
@@ -63,16 +64,16 @@ fn kernel(is_host: bool) -> Kernel {
 }
 
 /// Sets the backends of service port 80. Each backend listens on port 8000 plus the last octet of its address.
-fn set_backends(kernel: &mut Kernel, backends: &[EndpointAddrs], external: bool, affinity: u32) {
+fn set_backends(kernel: &mut Kernel, backends: &[EndpointAddrs], clients: u8, affinity: u32) {
     let all = VipKey::all(VNI, IpAddr::from(SERVICE.v4).into());
-    let key = VipKey { protocol: protocol::TCP, port: [0, 80], external: external.into(), ..all };
-    kernel.vips.insert(all, Vip::new(0, [0; 2]), 0).expect("VIPS");
-    kernel.vips.insert(key, Vip::with_own_backends(backends.len() as u32, affinity), 0).expect("VIPS");
-    for (index, backend) in (0..).zip(backends) {
+    let key = VipKey { protocol: protocol::TCP, port: [0, 80], clients, ..all };
+    let entry = |backend: &EndpointAddrs| {
         let port = (8000 + u16::from(backend.v4.octets()[3])).to_be_bytes();
-        let backend = Backend { ip: IpAddr::from(backend.v4).into(), mac: backend.mac, port };
-        kernel.backends.insert(BackendKey::new(key, index), backend, 0).expect("TASKS");
-    }
+        Backend { ip: IpAddr::from(backend.v4).into(), mac: backend.mac, port }
+    };
+    let entries: Vec<_> = backends.iter().map(entry).collect();
+    kernel.services.set(all, Vip::new(0, [0; 2]), &[]);
+    kernel.services.set(key, Vip::with_own_backends(entries.len() as u32, Seconds(affinity)), &entries);
 }
 
 /// The backends chosen for 40 new connections from a client, with source ports starting at `first`.
@@ -106,9 +107,9 @@ fn remote_pod_mac_is_derived_from_its_address() {
 #[test]
 fn each_backend_has_its_own_port() {
     let mut kernel = kernel(false);
-    set_backends(&mut kernel, &[pod(3), pod(4)].map(via_gateway), false, 0);
+    set_backends(&mut kernel, &[pod(3), pod(4)].map(via_gateway), INTERNAL, 0);
     assert_eq!(chosen(&kernel, &OWN, 1000, 0), ["10.1.7.3:8003", "10.1.7.4:8004"]);
-    set_backends(&mut kernel, &[via_gateway(pod(5))], false, 0);
+    set_backends(&mut kernel, &[via_gateway(pod(5))], INTERNAL, 0);
     assert_eq!(chosen(&kernel, &OWN, 2000, 0), ["10.1.7.5:8005"]);
     assert_eq!(
         delivered(&kernel, &tcp(&pod(5), &OWN, (8005, 2000), "SA")),
@@ -121,30 +122,76 @@ fn each_backend_has_its_own_port() {
 #[test]
 fn external_clients_use_their_own_backend_set_if_present() {
     let mut kernel = kernel(true);
-    set_backends(&mut kernel, &[via_gateway(pod(3))], false, 0);
+    set_backends(&mut kernel, &[via_gateway(pod(3))], INTERNAL, 0);
     assert_eq!(chosen(&kernel, &client(&OWN), 1000, mark::PUBLISHED), ["10.1.7.3:8003"]);
-    set_backends(&mut kernel, &[via_gateway(pod(4))], true, 0);
+    set_backends(&mut kernel, &[via_gateway(pod(4))], VipKey::EXTERNAL, 0);
     assert_eq!(chosen(&kernel, &client(&OWN), 2000, mark::PUBLISHED), ["10.1.7.4:8004"]);
-    assert_eq!(
-        chosen(&kernel, &OWN, 3000, mark::PUBLISHED),
-        ["10.1.7.3:8003"],
-        "the host is not an external client"
-    );
+    assert_eq!(chosen(&kernel, &OWN, 3000, mark::PUBLISHED_FROM_NODE), ["10.1.7.4:8004"]);
+    set_backends(&mut kernel, &[via_gateway(pod(5))], VipKey::NODE, 0);
+    assert_eq!(chosen(&kernel, &OWN, 4000, mark::PUBLISHED_FROM_NODE), ["10.1.7.5:8005"]);
+    assert_eq!(chosen(&kernel, &client(&OWN), 5000, mark::ROUTED), ["10.1.7.3:8003"]);
+    assert_eq!(chosen(&kernel, &client(&OWN), 6000, mark::PUBLISHED | 0x4000), ["10.1.7.4:8004"]);
 }
 
 #[test]
-fn client_keeps_its_backend_until_affinity_expires() {
+fn client_keeps_its_backend_until_affinity_expires_or_the_backend_goes() {
     let mut kernel = kernel(false);
-    set_backends(&mut kernel, &[via_gateway(pod(3))], false, 3600);
+    let pods = [pod(3), pod(4), pod(5)].map(via_gateway);
+    set_backends(&mut kernel, &pods[..1], INTERNAL, 3600);
     assert_eq!(chosen(&kernel, &OWN, 1000, 0), ["10.1.7.3:8003"]);
-    // No agent runs here to delete the affinity entry, so only that entry can select the first backend.
-    let others = [pod(4), pod(5)].map(via_gateway);
-    set_backends(&mut kernel, &others, false, 3600);
+    set_backends(&mut kernel, &pods, INTERNAL, 3600);
     assert_eq!(chosen(&kernel, &OWN, 2000, 0), ["10.1.7.3:8003"]);
-    set_backends(&mut kernel, &others, false, 1);
-    thread::sleep(Duration::from_secs(2));
+    set_backends(&mut kernel, &pods[1..], INTERNAL, 3600);
     let later = chosen(&kernel, &OWN, 3000, 0);
     assert!(later.len() == 1 && later != ["10.1.7.3:8003"], "{later:?}");
+    // After each timeout the client is balanced like a new one.
+    set_backends(&mut kernel, &pods, INTERNAL, 1);
+    let mut backends = BTreeSet::new();
+    for port in 4000..4020 {
+        kernel.services.age(Seconds(2));
+        let frame = read(&marked(&kernel, &tcp(&OWN, &SERVICE, (port, 80), "S"), 0).frame).inner;
+        backends.insert(frame[33]);
+    }
+    assert_eq!(backends, [3, 4, 5].into());
+}
+
+#[test]
+fn a_shared_address_is_a_vip_only_for_its_ports() {
+    let mut kernel = kernel(false);
+    set_backends(&mut kernel, &[via_gateway(pod(3))], INTERNAL, 0);
+    let all = VipKey::all(VNI, IpAddr::from(SERVICE.v4).into());
+    kernel.services.set(all, Vip { flags: Vip::SHARED, ..Vip::new(0, [0; 2]) }, &[]);
+    assert_eq!(chosen(&kernel, &OWN, 1000, 0), ["10.1.7.3:8003"]);
+    let other_port = kernel.run(Hook::FromContainer, &tcp(&OWN, &SERVICE, (1, 81), "S"));
+    assert!(other_port.deltas.contains_key(&Event::Drop(VNI, DropReason::NotRouted.name())));
+}
+
+#[test]
+fn an_empty_backend_set_may_drop_instead_of_rejecting() {
+    let mut kernel = kernel(false);
+    set_backends(&mut kernel, &[], INTERNAL, 0);
+    let syn = tcp(&OWN, &SERVICE, (1, 80), "S");
+    assert_eq!(kernel.run(Hook::FromContainer, &syn).verdict, Verdict::Redirect, "a reset");
+    let key = VipKey::new(VNI, IpAddr::from(SERVICE.v4).into(), protocol::TCP, [0, 80]);
+    kernel.services.set(
+        key,
+        Vip { flags: Vip::OWN_BACKENDS | Vip::DROPS_IF_EMPTY, ..Vip::new(0, [0; 2]) },
+        &[],
+    );
+    kernel.refuses(&syn, DropReason::NoBackend);
+}
+
+#[test]
+fn clients_with_one_source_port_all_reach_a_backend_on_the_host() {
+    let (mut kernel, backend) = (kernel(true), client(&OWN));
+    set_backends(&mut kernel, &[backend], INTERNAL, 0);
+    let port = 8000 + u16::from(backend.v4.octets()[3]);
+    for number in 0..200 {
+        let from = EndpointAddrs { v4: Ipv4Addr::new(198, 51, 100, number), ..OWN };
+        let request = marked(&kernel, &tcp(&from, &SERVICE, (5060, 80), "S"), mark::PUBLISHED).frame;
+        let reply = tcp(&backend, &SERVICE, (port, source_port(&request)), "SA");
+        assert_eq!(marked(&kernel, &reply, mark::ADMITTED).frame, tcp(&SERVICE, &from, (80, 5060), "SA"));
+    }
 }
 
 #[test]
@@ -152,7 +199,7 @@ fn hairpin_flow_works_for_a_pod_and_for_the_host() {
     let outside = client(&OWN);
     for (is_host, listed, backend) in [(false, via_gateway(OWN), OWN), (true, outside, outside)] {
         let mut kernel = kernel(is_host);
-        set_backends(&mut kernel, &[listed], false, 0);
+        set_backends(&mut kernel, &[listed], INTERNAL, 0);
         let port = 8000 + u16::from(backend.v4.octets()[3]);
         let request = marked(&kernel, &tcp(&OWN, &SERVICE, (1000, 80), "S"), 0);
         assert_eq!(request.frame, tcp(&SERVICE, &backend, (1000, port), "S"));

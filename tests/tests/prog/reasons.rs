@@ -3,9 +3,10 @@
 use overlay_common::DropReason;
 
 /// The sources of these tests that run frames.
-const SOURCES: [&str; 22] = [
+const SOURCES: [&str; 23] = [
     include_str!("anchor.rs"),
     include_str!("arp.rs"),
+    include_str!("connections.rs"),
     include_str!("dhcp.rs"),
     include_str!("ecn.rs"),
     include_str!("encrypted.rs"),
@@ -68,6 +69,8 @@ fn names_do_not_change() {
         "no_listener",
         "too_many_copies",
         "unheard",
+        "table_full",
+        "no_source_port",
     ];
     // Later versions add to the end.
     assert_eq!(names[..expected.len()], expected);

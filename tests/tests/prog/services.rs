@@ -2,11 +2,10 @@
 
 use std::net::IpAddr;
 
-use etherparse::{Icmpv4Slice, IpNumber, PacketBuilder, PacketHeaders, SlicedPacket, TransportHeader};
+use etherparse::{Icmpv4Slice, PacketBuilder, PacketHeaders, SlicedPacket, TransportHeader};
 use overlay_common::{
     Counter, DropReason,
-    header::protocol,
-    map::{Backend, BackendKey, Fdb, Vip, VipKey},
+    map::{Backend, Fdb, Vip, VipKey},
 };
 use overlay_tests::{
     fixture::{DEVICE, EndpointAddrs, LOCAL, OWN, REMOTE, VNI, VTEP},
@@ -32,12 +31,12 @@ pub(crate) fn kernel(backends: &[EndpointAddrs]) -> Kernel {
 pub(crate) fn set_backends(kernel: &mut Kernel, backends: &[EndpointAddrs]) {
     for vip in [IpAddr::from(SERVICE.v4), SERVICE.v6.into()] {
         let count = backends.len().try_into().expect("few");
-        kernel.vips.insert(VipKey::all(VNI, vip.into()), Vip::new(count, [0; 2]), 0).expect("VIPS");
-        for (index, backend) in (0..).zip(backends) {
+        let entry = |backend: &EndpointAddrs| {
             let ip: IpAddr = if vip.is_ipv4() { backend.v4.into() } else { backend.v6.into() };
-            let key = BackendKey::new(VipKey::all(VNI, vip.into()), index);
-            kernel.backends.insert(key, Backend::new(ip.into(), backend.mac), 0).expect("TASKS");
-        }
+            Backend::new(ip.into(), backend.mac)
+        };
+        let entries: Vec<_> = backends.iter().map(entry).collect();
+        kernel.services.set(VipKey::all(VNI, vip.into()), Vip::new(count, [0; 2]), &entries);
     }
 }
 
@@ -50,6 +49,7 @@ pub(crate) fn tcp(from: &EndpointAddrs, to: &EndpointAddrs, ports: (u16, u16), f
         builder = match flag {
             'S' => builder.syn(),
             'A' => builder.ack(77),
+            'P' => builder.psh(),
             'F' => builder.fin(),
             _ => builder.rst(),
         };
@@ -116,5 +116,4 @@ fn service_without_backends_rejects_immediately() {
     let Some(etherparse::TransportSlice::Icmpv4(icmp)) = reply.transport else { panic!("{reply:?}") };
     assert_eq!((icmp.type_u8(), icmp.code_u8()), (3, 3));
     assert!(Icmpv4Slice::from_slice(icmp.slice()).is_ok());
-    let _ = (IpNumber::TCP, protocol::TCP);
 }

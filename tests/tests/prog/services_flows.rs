@@ -7,7 +7,7 @@ use overlay_common::{
 };
 use overlay_lab::family::ETH;
 use overlay_tests::{
-    fixture::{DEVICE, EndpointAddrs, LOCAL, OWN, REMOTE, VNI, VTEP},
+    fixture::{EndpointAddrs, LOCAL, OWN, REMOTE, VNI, VTEP},
     frames::{
         eth, fix_checksum, fragment_offset, icmpv6, not_ip, read, udp as datagram, v4, v4_with, v6, vxlan,
     },
@@ -21,12 +21,12 @@ const REPLY_PORTS: (u16, u16) = (80, 40_000);
 
 /// Returns the inner frame that is sent to the remote backend.
 #[track_caller]
-fn sent(kernel: &Kernel, frame: &[u8]) -> Vec<u8> {
+pub(crate) fn sent(kernel: &Kernel, frame: &[u8]) -> Vec<u8> {
     read(&kernel.sends(frame)).inner
 }
 
 /// The source port of a TCP segment or UDP datagram over IPv4 without options.
-fn source_port(frame: &[u8]) -> u16 {
+pub(crate) fn source_port(frame: &[u8]) -> u16 {
     u16::from_be_bytes([frame[34], frame[35]])
 }
 
@@ -35,27 +35,29 @@ fn ip(endpoint: &EndpointAddrs) -> Ip16 {
 }
 
 fn connections(kernel: &Kernel) -> usize {
-    kernel.flows.keys().count()
+    kernel.services.assured.keys().count()
 }
 
 fn open(kernel: &Kernel, to: &EndpointAddrs) {
     sent(kernel, &tcp(&OWN, to, PORTS, "S"));
     delivered(kernel, &tcp(&REMOTE, &OWN, REPLY_PORTS, "SA"));
+    sent(kernel, &tcp(&OWN, to, PORTS, "A"));
 }
 
 #[test]
-fn connection_is_tracked_from_first_reply_until_both_fins() {
+fn connection_is_assured_from_its_handshake_until_both_fins() {
     let kernel = kernel(&[REMOTE]);
     sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "S"));
-    let (recent, client) = (kernel.recent.keys().count(), kernel.clients.get(&DEVICE, 0).expect("CLIENTS"));
-    assert_eq!((connections(&kernel), recent, client), (0, 2, 1), "a request alone");
     let reply = delivered(&kernel, &tcp(&REMOTE, &OWN, REPLY_PORTS, "SA"));
-    assert_eq!((reply, connections(&kernel)), (tcp(&SERVICE, &OWN, REPLY_PORTS, "SA"), 2));
+    assert_eq!(reply, tcp(&SERVICE, &OWN, REPLY_PORTS, "SA"));
+    assert_eq!((connections(&kernel), kernel.services.lru.keys().count()), (0, 2), "half open");
+    sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "A"));
+    assert_eq!((connections(&kernel), kernel.services.established()), (2, [1, 0]));
     sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "FA"));
     sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "FA"));
     assert_eq!(connections(&kernel), 2, "only one side has sent a FIN, twice");
     delivered(&kernel, &tcp(&REMOTE, &OWN, REPLY_PORTS, "FA"));
-    assert_eq!(connections(&kernel), 0);
+    assert_eq!((connections(&kernel), kernel.services.established()), (0, [0, 0]));
     // Segments still in flight are translated.
     assert_eq!(sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "A")), tcp(&OWN, &REMOTE, PORTS, "A"));
     assert_eq!(
@@ -139,7 +141,8 @@ fn a_repeated_request_is_counted_once() {
         sent(&kernel, &udp(&OWN, &SERVICE, (41_000, 53)));
     }
     let key = BackendCounterKey::new(VNI, ip(&SERVICE), ip(&REMOTE));
-    let taken: u64 = kernel.backend_counters.get(&key, 0).expect("a backend that was chosen").iter().sum();
+    let taken: u64 =
+        kernel.services.backend_flows.get(&key, 0).expect("a backend that was chosen").iter().sum();
     assert_eq!(taken, 2);
 }
 
@@ -290,7 +293,7 @@ fn sctp_checksum_is_updated_when_the_port_changes() {
     kernel.set_fdb(VNI, SERVICE.mac, Fdb::service(true));
     for (port, target) in [(80_u16, 80_u16), (81, 8081)] {
         let key = VipKey::new(VNI, ip(&SERVICE), IpNumber::SCTP.0, port.to_be_bytes());
-        kernel.vips.insert(key, Vip::new(1, target.to_be_bytes()), 0).expect("VIPS");
+        kernel.services.vips.insert(key, Vip::new(1, target.to_be_bytes()), 0).expect("VIPS");
     }
     // A tag, a checksum and a COOKIE ACK chunk. The checksums come from an independent implementation.
     let packet = |to: &EndpointAddrs, port: u16, checksum: [u8; 4]| {

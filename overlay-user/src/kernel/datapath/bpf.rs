@@ -8,10 +8,12 @@
 mod batch;
 mod clsact;
 mod codec;
+mod connections;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod errors;
 mod fdb;
+mod grace;
 mod hooks;
 mod layouts;
 mod link;
@@ -25,13 +27,14 @@ mod pins;
 mod read;
 mod routes;
 mod services;
+mod share;
 mod slices;
 mod slots;
 mod syscall;
 mod tcx;
+mod write;
 mod xdp;
 
-use aya::maps::MapData;
 use overlay_common::{ABI_VERSION, mark};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,14 +42,19 @@ use std::{
 };
 
 use self::{
-    errors::unsupported,
+    connections::{Migration, Sweeper},
+    errors::{failed, unsupported},
+    grace::Freed,
     maps::Maps,
     meta::Found,
     pins::{Pins, Set},
     read::Unreadable,
+    share::stage_next,
 };
 use crate::{
-    kernel::datapath::{Datapath, DatapathError, DropCount, Flows, ProgramInfo, ToVtep},
+    kernel::datapath::{
+        Datapath, DatapathError, DropCount, Flows, ProgramInfo, ToVtep, connections::ConnectionSettings,
+    },
     tables::{Hook, Ifindex, Program, Tables, plan::Op},
     util::failpoint::{failpoint, fails},
 };
@@ -56,6 +64,7 @@ pub use self::load::BROKEN;
 #[cfg(feature = "reference")]
 pub use self::load::REFERENCE;
 pub use self::{
+    connections::ConnectionTable,
     hooks::AttachMode,
     load::{OBJECT, TraceReader, constants},
     multicast::{SnoopReader, SnoopedFrame},
@@ -74,6 +83,8 @@ pub struct OpenOptions {
     pub attach_mode: AttachMode,
     /// Whether a running agent holds the directory. If so, only the programs may be swapped.
     pub beside_agent: bool,
+    /// The limits and timeouts of the connection table.
+    pub connections: ConnectionSettings,
 }
 
 /// The BPF datapath.
@@ -85,6 +96,11 @@ pub struct Bpf {
     unreadable: Vec<Unreadable>,
     options: OpenOptions,
     trace: Option<TraceReader>,
+    /// The copy of the active set's connections, if the staged set cannot share them.
+    migration: Option<Migration>,
+    /// `None` while maps are staged.
+    sweeper: Option<Sweeper>,
+    freed: Freed,
 }
 
 /// The parts of the datapath that are staged but not yet active.
@@ -125,7 +141,12 @@ impl Bpf {
         let pins = if options.beside_agent { Pins::lock_for_swap(pin_dir)? } else { Pins::lock(pin_dir)? };
         let (maps, progs) = (pins.maps(Set::Current), pins.progs(Set::Current));
         let found = meta::find(&maps, &progs, options.trace_sample, options.downgrade)?;
+        let is_too_small =
+            !options.beside_agent && !connections::is_large_enough(&maps, &options.connections);
         let stage = match found {
+            Found::Same | Found::OtherPrograms if is_too_small => {
+                Stage::All { complete: true, untouched: true }
+            }
             Found::Same => Stage::Committed,
             Found::OtherPrograms => Stage::Programs,
             Found::Nothing | Found::OtherMaps { .. } if options.beside_agent => {
@@ -139,13 +160,51 @@ impl Bpf {
             pins.clear_next()?;
             None
         } else {
-            let trace = stage_next(&pins, stage.maps(), options.trace_sample)?;
+            let trace = stage_next(&pins, stage.maps(), &options)?;
             failpoint("loaded");
             trace
         };
+        let is_shared = stage.maps() == Set::Current || share::can_share_connections(&maps, &options);
         let maps = Maps::open(&pins.maps(stage.maps()))?;
+        if !options.beside_agent {
+            maps.connections.configure(&options.connections)?;
+        }
         hooks::sweep(&pins)?;
-        Ok(Self { pins, maps, stage, unreadable: Vec::new(), options, trace })
+        let (migration, freed) = ((!is_shared).then(Migration::default), Freed::default());
+        let mut this = Self {
+            pins,
+            maps,
+            stage,
+            unreadable: Vec::new(),
+            options,
+            trace,
+            migration,
+            sweeper: None,
+            freed,
+        };
+        this.start_sweeper()?;
+        Ok(this)
+    }
+
+    /// The connection table.
+    pub fn connections(&self) -> ConnectionTable {
+        self.maps.connections.clone()
+    }
+
+    /// Starts to sweep the connection table, once the ports are complete.
+    fn start_sweeper(&mut self) -> Result<(), DatapathError> {
+        if self.sweeper.is_none() && self.stage.maps() == Set::Current && !self.options.beside_agent {
+            let ports = maps::open(&self.pins.maps(Set::Current), "PORTS", aya::maps::Map::HashMap)?;
+            let sweeper = Sweeper::start(self.connections(), ports);
+            self.sweeper = Some(sweeper.map_err(failed("start the sweep of the connection table"))?);
+        }
+        Ok(())
+    }
+
+    /// Copies the active set's connections, unless the staged set shares them.
+    fn copy_connections(&mut self) -> Result<(), DatapathError> {
+        let active = self.pins.maps(Set::Current);
+        self.migration.as_mut().map_or(Ok(()), |migration| migration.copy(&active, &self.maps.connections))
     }
 
     /// Takes the trace reader, if the programs were loaded with tracing.
@@ -176,6 +235,7 @@ impl Bpf {
     fn attach(&mut self, hook: Hook) -> Result<(), DatapathError> {
         let first = if let Stage::All { complete: whole, untouched: true } = self.stage {
             self.maps.copy_counters(&self.pins.maps(Set::Current))?;
+            self.copy_connections()?;
             self.stage = Stage::All { complete: whole, untouched: false };
             failpoint("filled");
             true
@@ -194,7 +254,7 @@ impl Bpf {
         if matches!(result, Err(DatapathError::HeldElsewhere { .. })) && self.stage == Stage::Committed {
             // That link may be held indefinitely. Stage a second copy of the programs, which takes over when the link
             // is released.
-            let _trace = stage_next(&self.pins, Set::Current, self.options.trace_sample)?;
+            let _trace = stage_next(&self.pins, Set::Current, &self.options)?;
             self.stage = Stage::Programs;
         }
         result?;
@@ -228,28 +288,6 @@ impl Bpf {
     }
 }
 
-/// Loads the programs into `next/`, over the maps of the given set. Leftovers of an interrupted swap are removed; any
-/// of their programs that are attached hold references to their own maps.
-fn stage_next(pins: &Pins, maps: Set, trace_sample: u32) -> Result<Option<TraceReader>, DatapathError> {
-    pins.clear_next()?;
-    pins.create(Set::Next)?;
-    if maps == Set::Next {
-        share(&pins.maps(Set::Current), &pins.maps(Set::Next))?;
-    }
-    load::load(&pins.maps(maps), &pins.progs(Set::Next), trace_sample)
-}
-
-/// Shares the active set's program-written maps with a new set, if their layouts match.
-fn share(from: &Path, to: &Path) -> Result<(), DatapathError> {
-    for layout in layouts::LAYOUTS.iter().filter(|layout| services::SHARED.contains(&layout.0)) {
-        if matches!(layout.fit(from), layouts::Fit::Same(_)) {
-            let map = MapData::from_pin(from.join(layout.0)).map_err(errors::on_map(layout.0))?;
-            map.pin(to.join(layout.0)).map_err(|error| errors::refused_by_kernel(&error))?;
-        }
-    }
-    Ok(())
-}
-
 impl Datapath for Bpf {
     fn read(&mut self) -> Result<Tables, DatapathError> {
         let (mut tables, unreadable) = self.maps.read()?;
@@ -278,14 +316,16 @@ impl Datapath for Bpf {
         } else if let Op::Detach(hook) = op {
             hooks::detach(&self.pins, *hook)
         } else {
-            self.maps.apply(op)
+            self.write(op)
         }
     }
 
     fn apply_some(&mut self, ops: &[Op]) -> (usize, Result<(), DatapathError>) {
         match ops {
-            [Op::SetFdb(..), Op::SetFdb(..), ..] => self.maps.set_fdb(ops),
-            [Op::SetNeigh(..), Op::SetNeigh(..), ..] => self.maps.set_neigh(ops),
+            [first @ Op::SetFdb(..), Op::SetFdb(..), ..] => self.write_batch(first, |maps| maps.set_fdb(ops)),
+            [first @ Op::SetNeigh(..), Op::SetNeigh(..), ..] => {
+                self.write_batch(first, |maps| maps.set_neigh(ops))
+            }
             [] => (0, Ok(())),
             [op, ..] => match self.apply(op) {
                 Ok(()) => (1, Ok(())),
@@ -299,7 +339,7 @@ impl Datapath for Bpf {
     }
 
     fn flows(&mut self) -> Result<Flows, DatapathError> {
-        self.maps.flows()
+        self.maps.services.flows()
     }
 
     fn programs(&mut self) -> Result<Vec<ProgramInfo>, DatapathError> {
@@ -341,6 +381,7 @@ impl Datapath for Bpf {
         if let Some(hook) = desired.hooks.difference(&self.current_hooks()?).next() {
             return Err(DatapathError::NotSwapped { program: hook.program.name(), ifindex: hook.ifindex });
         }
+        self.copy_connections()?;
         // Detach hooks that are no longer desired. Their tables are removed with the old set.
         for hook in hooks::installed(&self.pins)?.into_keys().filter(|hook| !desired.hooks.contains(hook)) {
             hooks::detach(&self.pins, hook)?;
@@ -348,6 +389,7 @@ impl Datapath for Bpf {
         let maps = self.pins.maps(Set::Current);
         if let Stage::All { .. } = self.stage {
             self.pins.exchange_maps()?;
+            self.migration = None;
             failpoint("renamed");
         } else {
             meta::begin(&maps)?;
@@ -367,6 +409,6 @@ impl Datapath for Bpf {
             tracing::info!(abi = ABI_VERSION, "tables and programs of this version are active");
         }
         self.stage = Stage::Committed;
-        Ok(())
+        self.start_sweeper()
     }
 }

@@ -211,7 +211,9 @@ impl Tables {
             let address =
                 |endpoint: &Endpoint| endpoint.ips.iter().copied().find(|ip| ip.is_ipv4() == vip.is_ipv4());
             let addresses = backends.iter().filter_map(|(_, backend)| Some((address(backend)?, backend.mac)));
-            let entry = Vip { ports: service.ports.clone(), backends: addresses.collect(), ..Vip::default() };
+            let mut ports = service.ports.clone();
+            ports.sort_unstable();
+            let entry = Vip { ports, backends: addresses.collect(), ..Vip::default() };
             let (mac, named) = (vip_mac(*vip), !service.ports.is_empty());
             let derived = DerivedIps { ipv4: vip.is_ipv4(), link_local: false };
             if vip.is_ipv6() {

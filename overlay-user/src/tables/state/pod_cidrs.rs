@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::{
     cluster::{Network, PodCidrs, Service},
-    tables::{BackendSet, BackendSetKey, Route, Tables},
+    tables::{BackendSet, BackendSetKey, Clients, Route, Tables},
 };
 
 impl Tables {
@@ -21,21 +21,23 @@ impl Tables {
     pub(super) fn add_frontends(&mut self, network: &Network, cidrs: &PodCidrs, service: &Service) {
         let (host, Some(gateway)) = (cidrs.own().host_mac(), network.gateway_mac()) else { return };
         // A backend that is not a pod is reached via the host, so the host's own flows to it return there
-        // (`Flow::HAIRPIN`).
+        // (`Connection::HAIRPIN`).
         let with_next_hop =
             |backend: &SocketAddr| (*backend, if cidrs.contains(backend.ip()) { gateway } else { host });
         for frontend in &service.frontends {
             let vip = self.vips.entry((network.vni, frontend.vip.ip())).or_default();
-            for (external, backends) in
-                [(false, Some(&frontend.backends)), (true, frontend.external_backends.as_ref())]
-            {
+            for (clients, backends) in [
+                (Clients::Internal, Some(&frontend.backends)),
+                (Clients::External, frontend.external_backends.as_ref()),
+            ] {
                 let Some(backends) = backends else { continue };
-                let key = BackendSetKey { protocol: frontend.protocol, port: frontend.vip.port(), external };
+                let key = BackendSetKey { protocol: frontend.protocol, port: frontend.vip.port(), clients };
                 vip.backend_sets.insert(
                     key,
                     BackendSet {
                         backends: backends.iter().map(with_next_hop).collect(),
                         affinity: frontend.affinity,
+                        ..BackendSet::default()
                     },
                 );
             }

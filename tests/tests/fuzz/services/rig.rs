@@ -1,6 +1,6 @@
 //! The programs with the service maps filled, run on single frames.
 
-use overlay_common::map::{Backend, BackendKey, Fdb, FlowKey, Vip, VipKey};
+use overlay_common::map::{Backend, Fdb, Vip, VipKey};
 use overlay_lab::{
     Family,
     fixture::{OWN, VNI},
@@ -14,7 +14,6 @@ use overlay_tests::{
 use super::{
     fixture::{LOCAL, REMOTE, REMOTE_V6, Service, services},
     model::Output,
-    packet::TCP,
 };
 
 /// Buffer size for an encapsulated frame.
@@ -47,13 +46,7 @@ impl Rig {
 
     /// Clears all flows and restores the initial backends.
     pub(crate) fn clear(&mut self) {
-        for flows in [&mut self.kernel.flows, &mut self.kernel.recent] {
-            let keys: Vec<FlowKey> = flows.keys().filter_map(Result::ok).collect();
-            for key in keys {
-                flows.remove(&key).expect("a flow that is there");
-            }
-        }
-        self.kernel.clients.set(DEVICE, 0, 0).expect("CLIENTS");
+        self.kernel.services.clear(DEVICE);
         for service in services() {
             self.set_backends(&service);
         }
@@ -64,33 +57,15 @@ impl Rig {
         let count = service.backends.len() as u32;
         for vip in [service.vip.v4.into(), std::net::IpAddr::from(service.vip.v6)] {
             let ip = |backend: &overlay_lab::fixture::EndpointAddrs| super::fixture::ip_like(backend, vip);
-            for (index, backend) in (0..).zip(&service.backends) {
-                let key = BackendKey::new(VipKey::all(VNI, vip.into()), index);
-                self.kernel
-                    .backends
-                    .insert(key, Backend::new(ip(backend).into(), backend.mac), 0)
-                    .expect("TASKS");
-            }
-            let all = VipKey::all(VNI, vip.into());
-            self.kernel.vips.insert(all, Vip::new(count, [0; 2]), 0).expect("VIPS");
+            let backends: Vec<_> = service
+                .backends
+                .iter()
+                .map(|backend| Backend::new(ip(backend).into(), backend.mac))
+                .collect();
+            self.kernel.services.set(VipKey::all(VNI, vip.into()), Vip::new(count, [0; 2]), &backends);
             for named in &service.ports {
                 let key = VipKey::new(VNI, vip.into(), named.protocol, named.port.to_be_bytes());
-                let value = Vip::new(count, named.target.to_be_bytes());
-                self.kernel.vips.insert(key, value, 0).expect("VIPS");
-            }
-            // Non-TCP flows to a removed backend must choose again.
-            let stale: Vec<FlowKey> = (self.kernel.recent.iter().filter_map(Result::ok))
-                .filter(|(key, flow)| {
-                    let is_backend = service.backends.iter().any(|backend| ip(backend) == flow.peer.to_ip());
-                    key.view == FlowKey::INSIDE
-                        && key.protocol != TCP
-                        && key.peer.to_ip() == vip
-                        && !is_backend
-                })
-                .map(|(key, _)| key)
-                .collect();
-            for key in stale {
-                self.kernel.recent.remove(&key).expect("a flow that is there");
+                self.kernel.services.set(key, Vip::new(count, named.target.to_be_bytes()), &[]);
             }
         }
     }

@@ -61,41 +61,65 @@ pub(super) fn update<K: Pod, V: Pod>(
 
 /// Reads all entries. As with any hash map dump, a concurrently changed entry may be missed or returned twice.
 pub(super) fn entries<K: Pod, V: Pod>(map: &HashMap<MapData, K, V>) -> io::Result<Vec<(K, V)>> {
-    let (mut all, mut cursor, mut started, mut capacity) = (Vec::new(), 0_u32, false, ENTRIES);
-    loop {
-        let (mut keys, mut values) = (Vec::<K>::with_capacity(capacity), Vec::<V>::with_capacity(capacity));
-        let mut next = 0_u32;
-        let mut batch = Batch {
-            in_batch: if started { &raw const cursor as u64 } else { 0 },
-            out_batch: &raw mut next as u64,
-            keys: keys.as_mut_ptr() as u64,
-            values: values.as_mut_ptr() as u64,
-            count: capacity as u32,
-            map_fd: fd(map),
-            ..Batch::default()
-        };
-        // SAFETY: both buffers hold `capacity` elements of the map's sizes, and a hash map's cursor is four bytes.
-        let result = unsafe { bpf(LOOKUP, &mut batch) };
-        let last = match result {
-            Ok(_) => false,
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => true,
-            // A bucket exceeds the buffer, and the kernel returns only whole buckets.
-            Err(error) if error.raw_os_error() == Some(libc::ENOSPC) && capacity < ENTRIES << 8 => {
-                capacity *= 2;
-                continue;
-            }
-            Err(error) => return Err(error),
-        };
-        let count = (batch.count as usize).min(capacity);
-        // SAFETY: the kernel has written the first `count` keys.
-        unsafe { keys.set_len(count) };
-        // SAFETY: the kernel has written the first `count` values.
-        unsafe { values.set_len(count) };
-        all.extend(keys.into_iter().zip(values));
-        if last {
-            return Ok(all);
+    let (mut all, mut cursor) = (Vec::new(), Cursor::default());
+    while let Some(batch) = cursor.next(map)? {
+        all.extend(batch);
+    }
+    Ok(all)
+}
+
+/// A position in a hash map. It is a bucket, so entries may be deleted between batches.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Cursor {
+    #[default]
+    Start,
+    At(u32),
+    End,
+}
+
+impl Cursor {
+    /// Reads the next entries; `None` after the last.
+    pub(super) fn next<K: Pod, V: Pod>(
+        &mut self,
+        map: &HashMap<MapData, K, V>,
+    ) -> io::Result<Option<Vec<(K, V)>>> {
+        let mut capacity = ENTRIES;
+        loop {
+            let in_batch = match &*self {
+                Self::Start => 0,
+                Self::At(bucket) => std::ptr::from_ref(bucket) as u64,
+                Self::End => return Ok(None),
+            };
+            let (mut keys, mut values) =
+                (Vec::<K>::with_capacity(capacity), Vec::<V>::with_capacity(capacity));
+            let mut next = 0_u32;
+            let mut batch = Batch {
+                in_batch,
+                out_batch: &raw mut next as u64,
+                keys: keys.as_mut_ptr() as u64,
+                values: values.as_mut_ptr() as u64,
+                count: capacity as u32,
+                map_fd: fd(map),
+                ..Batch::default()
+            };
+            // SAFETY: both buffers hold `capacity` elements of the map's sizes, and a hash map's cursor is four bytes.
+            *self = match unsafe { bpf(LOOKUP, &mut batch) } {
+                Ok(_) => Self::At(next),
+                Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Self::End,
+                // A bucket exceeds the buffer, and the kernel returns only whole buckets.
+                Err(error) if error.raw_os_error() == Some(libc::ENOSPC) && capacity < ENTRIES << 8 => {
+                    capacity *= 2;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            let count = (batch.count as usize).min(capacity);
+            // SAFETY: the kernel has written the first `count` keys.
+            unsafe { keys.set_len(count) };
+            // SAFETY: the kernel has written the first `count` values.
+            unsafe { values.set_len(count) };
+            return Ok(Some(keys.into_iter().zip(values).collect()));
         }
-        (cursor, started) = (next, true);
     }
 }
 

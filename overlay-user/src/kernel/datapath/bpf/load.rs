@@ -9,6 +9,7 @@ use aya::{
 use aya_log::EbpfLogger;
 
 use super::{
+    OpenOptions, connections,
     errors::{refused_by_kernel, unsupported},
     hooks::PROGRAMS,
     layouts::LAYOUTS,
@@ -55,13 +56,16 @@ const SENDER: &str = "send";
 pub(super) fn load(
     maps: &Path,
     progs: &Path,
-    trace_sample: u32,
+    options: &OpenOptions,
 ) -> Result<Option<TraceReader>, DatapathError> {
     let mut loader = EbpfLoader::new();
     for layout in &LAYOUTS {
         loader.map_pin_path(layout.0, maps.join(layout.0));
     }
-    let constants = constants(trace_sample);
+    for (name, capacity) in connections::capacities(&options.connections) {
+        loader.map_max_entries(name, capacity);
+    }
+    let constants = constants(options.trace_sample);
     for (name, value) in &constants {
         loader.override_global(name, value, true);
     }
@@ -83,7 +87,7 @@ pub(super) fn load(
     let sender: &mut SchedClassifier = program_of(&mut ebpf, SENDER)?;
     sender.load().map_err(|error| refused_by_kernel(&error))?;
     sender.pin(progs.join(SENDER)).map_err(|error| refused_by_kernel(&error))?;
-    Ok(if trace_sample > 0 { TraceReader::new(&mut ebpf) } else { None })
+    Ok(if options.trace_sample > 0 { TraceReader::new(&mut ebpf) } else { None })
 }
 
 /// The destination of a frame that the agent sends.

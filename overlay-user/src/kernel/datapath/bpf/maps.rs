@@ -13,12 +13,13 @@ use aya::{
 };
 use overlay_common::{
     Counter, DropReason, Vni,
-    map::{self, DropKey, FdbKey, MAX_VTEPS, MemberKey, Neigh, NeighKey},
+    map::{self, DropKey, FdbKey, MAX_VTEPS, MemberKey, Neigh, NeighKey, PortTracking},
     vxlan,
 };
 
 use super::{
     batch, codec,
+    connections::ConnectionTable,
     errors::{full_or_failed, on_map, refused, unsupported},
     multicast::Groups,
     routes::Routes,
@@ -28,7 +29,7 @@ use super::{
 };
 use crate::{
     kernel::datapath::{DatapathError, DropCount},
-    tables::{NodeEntry, plan::Op},
+    tables::{Ifindex, NodeEntry, plan::Op},
 };
 
 /// `BPF_ANY`.
@@ -47,6 +48,7 @@ pub(super) struct Maps {
     pub(super) drops: PerCpuHashMap<MapData, DropKey, u64>,
     counters: PerCpuArray<MapData, u64>,
     pub(super) services: Services,
+    pub(super) connections: ConnectionTable,
     pub(super) routes: Routes,
     pub(super) groups: Groups,
     /// This node as it was last written.
@@ -77,15 +79,8 @@ impl Maps {
             nets: open(dir, "NETS", Map::HashMap)?,
             drops: open(dir, "DROPS", Map::PerCpuHashMap)?,
             counters: open(dir, "COUNTERS", Map::PerCpuArray)?,
-            services: Services {
-                vips: open(dir, "VIPS", Map::HashMap)?,
-                backends: open(dir, "TASKS", Map::HashMap)?,
-                flow_counts: open(dir, "TAKEN", Map::PerCpuHashMap)?,
-                flows: open(dir, "FLOWS", Map::HashMap)?,
-                recent: open(dir, "RECENT", Map::LruHashMap)?,
-                external_flows: open(dir, "GUESTS", Map::LruHashMap)?,
-                clients: open(dir, "CLIENTS", Map::Array)?,
-            },
+            services: Services::open(dir)?,
+            connections: ConnectionTable::open(dir)?,
             routes: open(dir, "ROUTES", Map::LpmTrie)?,
             groups: Groups::new(open(dir, "GROUPS", Map::HashMap)?),
             known_node: None,
@@ -160,7 +155,7 @@ impl Maps {
             }
             Op::DelPort(ifindex) => {
                 remove(&mut self.ports, "PORTS", ifindex.0)?;
-                self.remove_client_flows(*ifindex)
+                self.untrack(*ifindex)
             }
             Op::SetVip(vni, ip, vip) => self.set_vip(*vni, *ip, vip),
             Op::DelVip(vni, ip) => self.delete_vip(*vni, *ip),
@@ -172,6 +167,15 @@ impl Maps {
             Op::DelListener(vni, group, listener) => self.delete_listener(*vni, *group, *listener),
             Op::Attach(_) | Op::Detach(_) => Ok(()),
         }
+    }
+
+    /// Turns off the connection lookups of a deleted port, unless another port shares its slot.
+    fn untrack(&mut self, port: Ifindex) -> Result<(), DatapathError> {
+        let is_sharing = |(other, _): &(u32, _)| PortTracking::slot(*other) == PortTracking::slot(port.0);
+        if self.connections.is_tracked(port)? && !entries(&self.ports, "PORTS")?.iter().any(is_sharing) {
+            self.connections.untrack(port)?;
+        }
+        Ok(())
     }
 
     /// Counts the dropped frames by reason and network.
@@ -285,7 +289,7 @@ impl Maps {
 }
 
 /// Opens one pinned map as its type.
-fn open<T: TryFrom<Map, Error = MapError>>(
+pub(super) fn open<T: TryFrom<Map, Error = MapError>>(
     dir: &Path,
     name: &'static str,
     kind: impl Fn(MapData) -> Map,

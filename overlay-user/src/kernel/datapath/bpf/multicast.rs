@@ -1,20 +1,23 @@
-//! The multicast maps: `GROUPS` lists the listeners of each group, and `HEARD` carries snooped IGMP and MLD messages.
+//! The multicast maps: `MCAST_GROUPS` lists the listeners of each group, and `MCAST_SNOOPED` carries snooped IGMP and MLD messages.
 //!
 //! Each listener has a fixed slot in a list. A listener that leaves frees its slot for the next one. Listeners never
 //! move, so a program that iterates over the list neither repeats nor skips one.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use aya::maps::{HashMap, Map, MapData, RingBuf};
+use aya::maps::{Array, HashMap, Map, MapData, RingBuf};
 use overlay_common::{
     Ip16, Vni,
     map::{self, GroupKey, SnoopHeader},
+    vxlan::Vtep,
 };
 
 use super::{
     Bpf,
     errors::{on_map, unsupported},
+    maps::open,
     maps::{Maps, entries, put, remove},
+    pins::Set,
     read::Unreadable,
 };
 use crate::{
@@ -23,12 +26,12 @@ use crate::{
 };
 use tokio::io::{Interest, unix::AsyncFd};
 
-const NAME: &str = "GROUPS";
+const NAME: &str = "MCAST_GROUPS";
 
 /// Identifies a listener list: VNI, group, and whether it lists VTEPs or ports.
 type List = (u32, IpAddr, bool);
 
-/// The `GROUPS` map and the listener in each slot.
+/// The `MCAST_GROUPS` map and the listener in each slot.
 pub(super) struct Groups {
     map: HashMap<MapData, GroupKey, map::Fdb>,
     slots: BTreeMap<List, Vec<Option<Listener>>>,
@@ -79,7 +82,7 @@ impl std::os::fd::AsRawFd for SnoopReader {
     }
 }
 
-/// Decodes a `HEARD` record.
+/// Decodes a `MCAST_SNOOPED` record.
 fn decode_snooped(item: &[u8]) -> Option<SnoopedFrame> {
     let (header, frame) = SnoopHeader::split(item)?;
     let from = match header.ifindex {
@@ -92,9 +95,29 @@ fn decode_snooped(item: &[u8]) -> Option<SnoopedFrame> {
 impl Bpf {
     /// Opens the ring buffer of snooped messages, including those queued while there was no reader.
     pub fn snoop_reader(&self) -> Result<SnoopReader, DatapathError> {
-        let pin = self.pins.maps(self.stage.maps()).join("HEARD");
-        let data = MapData::from_pin(pin).map_err(on_map("HEARD"))?;
-        RingBuf::try_from(Map::RingBuf(data)).map(SnoopReader).map_err(on_map("HEARD"))
+        let pin = self.pins.maps(self.stage.maps()).join("MCAST_SNOOPED");
+        let data = MapData::from_pin(pin).map_err(on_map("MCAST_SNOOPED"))?;
+        RingBuf::try_from(Map::RingBuf(data)).map(SnoopReader).map_err(on_map("MCAST_SNOOPED"))
+    }
+}
+
+impl Bpf {
+    /// The listeners in the active set while other maps are staged, which start empty.
+    pub fn active_listeners(&self) -> Vec<(Vni, Group, Listener)> {
+        let dir = self.pins.maps(Set::Current);
+        let read = |name| entries::<GroupKey, map::Fdb>(&open(&dir, name, Map::HashMap).ok()?, name).ok();
+        // ABI 12 had the same layouts, and another name.
+        let found = (self.stage.maps() == Set::Next).then(|| read(NAME).or_else(|| read("GROUPS"))).flatten();
+        let vteps = open::<Array<_, Vtep>>(&dir, "VTEPS", Map::Array).ok();
+        let decode = |(key, fdb): (GroupKey, map::Fdb)| {
+            let listener = match fdb.delivery() {
+                map::Fdb::PEER => Listener::Port(Ifindex(fdb.to())),
+                map::Fdb::UNDERLAY => Listener::Vtep(vteps.as_ref()?.get(&fdb.to(), 0).ok()?.addr.to_ip()),
+                _ => return None,
+            };
+            Some((Vni::new(key.vni).ok()?, decode_group(key.group), listener))
+        };
+        found.into_iter().flatten().filter_map(decode).collect()
     }
 }
 

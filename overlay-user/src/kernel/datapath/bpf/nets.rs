@@ -13,8 +13,8 @@ use overlay_common::{
 use super::{
     codec,
     errors::unsupported,
+    grace,
     maps::{Maps, entries, ignore_missing, put, remove},
-    slots,
 };
 use crate::{kernel::datapath::DatapathError, tables::Net};
 
@@ -80,7 +80,7 @@ impl Maps {
         let len = 1_u32.checked_shl(u32::from(32 - subnet.prefix_len())).unwrap_or(u32::MAX);
         let Some(slice) = self.slices.allocate(subnet.network().into(), len) else { return Slice::NONE };
         if self.slices.was_freed(&slice) {
-            if let Err(error) = slots::wait_for_programs() {
+            if let Err(error) = grace::wait_for_programs() {
                 // The slice stays reserved, because we cannot know when it is safe to reuse.
                 tracing::debug!(%error, "cannot wait for programs; a network gets no FDB_V4 slice");
                 return Slice::NONE;

@@ -10,7 +10,8 @@ use aya::maps::lpm_trie::Key;
 use overlay_common::{
     MacAddr, Vni,
     map::{
-        self, BackendKey, FdbKey, GroupKey, MAX_VTEPS, Member, MemberKey, Neigh, NeighKey, RouteKey, VipKey,
+        self, BackendKey, FdbKey, GroupKey, MAX_VTEPS, Member, MemberKey, Neigh, NeighKey, RouteKey,
+        ServingKey, VipKey,
     },
     vxlan,
 };
@@ -37,16 +38,17 @@ pub(super) enum Unreadable {
     Port(u32),
     Vip(VipKey),
     Backend(BackendKey),
+    Serving(ServingKey),
     Route { prefix: u32, key: RouteKey },
     Listener(GroupKey),
 }
 
 impl Maps {
     /// Reads all tables except the hooks, which are not in a map. A million entries take about a second.
-    pub(super) fn read(&self) -> Result<(Tables, Vec<Unreadable>), DatapathError> {
+    pub(super) fn read(&mut self) -> Result<(Tables, Vec<Unreadable>), DatapathError> {
         let mut unreadable = Vec::new();
         let mut tables = self.read_small(&mut unreadable)?;
-        tables.vips = self.read_vips(&mut unreadable)?;
+        tables.vips = self.services.read(&mut unreadable)?;
         for (key, neigh) in entries(&self.neigh, "NEIGH")? {
             match decode_neigh(key, neigh) {
                 Some((key, mac)) => _ = tables.neigh.insert(key, mac),
@@ -180,7 +182,9 @@ impl Maps {
                 Unreadable::Fdb(key) => self.remove_fdb(key)?,
                 Unreadable::Slot { vni, slot } => self.remove_slot(vni, slot),
                 Unreadable::Port(ifindex) => self.remove_port(ifindex)?,
-                Unreadable::Vip(_) | Unreadable::Backend(_) => self.remove_stray(entry)?,
+                Unreadable::Vip(_) | Unreadable::Backend(_) | Unreadable::Serving(_) => {
+                    self.services.remove_stray(entry)?
+                }
                 Unreadable::Route { prefix, key } => self.remove_route(&Key::new(prefix, key))?,
                 Unreadable::Listener(key) => self.remove_listener(key)?,
             };

@@ -1,81 +1,118 @@
-//! Writes VIPs and their backends to the maps, and removes stale flows.
+//! Writes VIPs and their backends to the maps.
 //!
-//! Programs pick a backend from `TASKS` by an index below the count in `VIPS`. So backends are written before the count
-//! is raised, and deleted after it is lowered.
+//! Programs pick a backend from `BACKENDS` by an index below the count in `VIPS`, and check it against `SERVING`. So a
+//! backend is added to those maps in the opposite order, and removed from `SERVING` last. Flows leave a removed backend
+//! by themselves, at their next packet, so a change takes no longer when the connection table is full.
 
 mod entry;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
+    path::Path,
 };
 
-use aya::maps::{Array, HashMap, MapData, PerCpuHashMap};
+use aya::maps::{HashMap, Map, MapData, PerCpuHashMap};
 use overlay_common::{
     Vni,
-    header::protocol,
-    map::{self, Backend, BackendCounterKey, BackendKey, Flow, FlowKey, VipKey, client},
+    map::{self, Backend, BackendCounterKey, BackendKey, Serving, ServingKey, VipKey},
 };
 
 use self::entry::{Entry, decode, encode};
 use super::{
     errors::on_map,
-    maps::{Maps, entries, ignore_missing, put, remove, sum},
+    maps::{Maps, entries, ignore_missing, open, put, remove, sum},
     read::Unreadable,
-    slots,
 };
 use crate::{
     kernel::datapath::{DatapathError, Flows},
-    tables::{Ifindex, Vip},
+    tables::Vip,
 };
+
+/// The map that counts the flows of each backend. Sets share it.
+pub(super) const FLOW_COUNTS: &str = "BACKEND_FLOWS";
 
 /// The maps of services.
 pub(super) struct Services {
-    pub(super) vips: HashMap<MapData, VipKey, map::Vip>,
-    pub(super) backends: HashMap<MapData, BackendKey, Backend>,
-    pub(super) flow_counts: PerCpuHashMap<MapData, BackendCounterKey, u64>,
-    pub(super) flows: HashMap<MapData, FlowKey, Flow>,
-    pub(super) recent: HashMap<MapData, FlowKey, Flow>,
-    pub(super) external_flows: HashMap<MapData, FlowKey, Flow>,
-    pub(super) clients: Array<MapData, u64>,
+    vips: HashMap<MapData, VipKey, map::Vip>,
+    backends: HashMap<MapData, BackendKey, Backend>,
+    serving: HashMap<MapData, ServingKey, Serving>,
+    flow_counts: PerCpuHashMap<MapData, BackendCounterKey, u64>,
+    /// The entries of each VIP as they were last read or written; `None` while that is not known.
+    installed: Option<BTreeMap<(u32, IpAddr), Vec<Entry>>>,
 }
 
-/// Maps that the programs write. All sets share them, so that flows survive a swap.
-pub(super) const SHARED: [&str; 5] = ["CLIENTS", "FLOWS", "GUESTS", "RECENT", "TAKEN"];
-
 impl Maps {
+    pub(super) fn set_vip(&mut self, vni: Vni, ip: IpAddr, vip: &Vip) -> Result<(), DatapathError> {
+        self.net(vni)?;
+        self.replace_vip(vni, ip, encode(vni, ip, vip))
+    }
+
+    pub(super) fn delete_vip(&mut self, vni: Vni, ip: IpAddr) -> Result<(), DatapathError> {
+        self.replace_vip(vni, ip, Vec::new())
+    }
+
+    fn replace_vip(&mut self, vni: Vni, ip: IpAddr, now: Vec<Entry>) -> Result<(), DatapathError> {
+        let result = self.services.replace(vni.get(), ip, now);
+        self.connections.recheck_backends().and(result)
+    }
+}
+
+impl Services {
+    pub(super) fn open(dir: &Path) -> Result<Self, DatapathError> {
+        Ok(Self {
+            vips: open(dir, "VIPS", Map::HashMap)?,
+            backends: open(dir, "BACKENDS", Map::HashMap)?,
+            serving: open(dir, "SERVING", Map::HashMap)?,
+            flow_counts: open(dir, FLOW_COUNTS, Map::PerCpuHashMap)?,
+            installed: None,
+        })
+    }
+
     /// Reads the VIPs. Entries that belong to no valid VIP go to `unreadable`.
-    pub(super) fn read_vips(
-        &self,
+    pub(super) fn read(
+        &mut self,
         unreadable: &mut Vec<Unreadable>,
     ) -> Result<BTreeMap<(Vni, IpAddr), Vip>, DatapathError> {
-        let order = |key: &BackendKey| {
-            (key.vip.vip.halves(), key.vip.vni, key.vip.protocol, key.vip.port, key.vip.external, key.index)
-        };
-        let backends = entries(&self.services.backends, "TASKS")?.into_iter();
+        let order = |key: &VipKey| (key.vip.halves(), key.vni, key.protocol, key.port, key.clients);
+        let backends = entries(&self.backends, "BACKENDS")?.into_iter();
         let mut backends: std::collections::HashMap<_, _> =
-            backends.map(|found| (order(&found.0), found)).collect();
-        let mut addresses: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (key, value) in entries(&self.services.vips, "VIPS")? {
-            let entry = Entry::read(key, value, |backend_key| {
-                backends.remove(&order(&backend_key)).map(|(_, backend)| backend)
-            });
-            addresses.entry((key.vni, key.vip.to_ip())).or_default().push(entry);
+            backends.map(|found| ((order(&found.0.vip), found.0.index), found)).collect();
+        let mut serving: std::collections::HashMap<_, Vec<_>> = std::collections::HashMap::new();
+        for (key, state) in entries(&self.serving, "SERVING")? {
+            if key == ServingKey::new(key.vip, key.ip, key.port) {
+                serving.entry(order(&key.vip)).or_default().push((key, state));
+            } else {
+                unreadable.push(Unreadable::Serving(key));
+            }
+        }
+        let mut installed: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (key, value) in entries(&self.vips, "VIPS")? {
+            let backend =
+                |at: BackendKey| backends.remove(&(order(&key), at.index)).map(|(_, backend)| backend);
+            let address = |key: ServingKey| SocketAddr::new(key.ip.to_ip(), u16::from_be_bytes(key.port));
+            let serving = serving.remove(&order(&key)).into_iter().flatten();
+            let entry =
+                Entry::read(key, value, backend, serving.map(|(key, state)| (address(key), state)).collect());
+            installed.entry((key.vni, key.vip.to_ip())).or_default().push(entry);
         }
         let mut vips = BTreeMap::new();
-        for ((vni, ip), found) in addresses {
+        for (&(vni, ip), found) in &installed {
             if let Ok(vni) = Vni::new(vni)
-                && let Some(vip) = decode(vni, ip, &found)
+                && let Some(vip) = decode(vni, ip, found)
             {
                 vips.insert((vni, ip), vip);
-            } else {
-                unreadable.extend(found.iter().map(|entry| Unreadable::Vip(entry.key)));
-                unreadable.extend(
-                    found.iter().flat_map(Entry::keyed_backends).map(|(key, _)| Unreadable::Backend(key)),
-                );
+                continue;
+            }
+            for entry in found {
+                unreadable.push(Unreadable::Vip(entry.key));
+                unreadable.extend(entry.keyed_backends().map(|(key, _)| Unreadable::Backend(key)));
+                unreadable.extend(entry.serving.keys().map(|at| Unreadable::Serving(entry.serving_key(*at))));
             }
         }
         unreadable.extend(backends.into_values().map(|(key, _)| Unreadable::Backend(key)));
+        unreadable.extend(serving.into_values().flatten().map(|(key, _)| Unreadable::Serving(key)));
+        self.installed = Some(installed);
         Ok(vips)
     }
 
@@ -85,124 +122,91 @@ impl Maps {
         entry: Unreadable,
     ) -> Result<Option<(&'static str, String)>, DatapathError> {
         let mut stray = Vec::new();
-        self.read_vips(&mut stray)?;
+        self.read(&mut stray)?;
         if !stray.contains(&entry) {
             return Ok(None);
         }
-        let (vni, vip) = if let Unreadable::Vip(key) = entry {
-            remove(&mut self.services.vips, "VIPS", key)?;
-            (key.vni, key.vip)
+        self.installed = None;
+        let key = if let Unreadable::Vip(key) = entry {
+            remove(&mut self.vips, "VIPS", key).map(|()| key)?
         } else if let Unreadable::Backend(key) = entry {
-            remove(&mut self.services.backends, "TASKS", key)?;
-            (key.vip.vni, key.vip.vip)
+            remove(&mut self.backends, "BACKENDS", key).map(|()| key.vip)?
+        } else if let Unreadable::Serving(key) = entry {
+            remove(&mut self.serving, "SERVING", key).map(|()| key.vip)?
         } else {
             return Ok(None);
         };
-        Ok(Some(("vips", format!("VNI {vni} {vip}"))))
-    }
-
-    pub(super) fn set_vip(&mut self, vni: Vni, ip: IpAddr, vip: &Vip) -> Result<(), DatapathError> {
-        self.net(vni)?;
-        self.replace_vip(vni, ip, &encode(vni, ip, vip))
-    }
-
-    pub(super) fn delete_vip(&mut self, vni: Vni, ip: IpAddr) -> Result<(), DatapathError> {
-        self.replace_vip(vni, ip, &[])
+        Ok(Some(("vips", format!("VNI {} {}", key.vni, key.vip))))
     }
 
     /// Replaces the entries of a VIP.
-    fn replace_vip(&mut self, vni: Vni, ip: IpAddr, now: &[Entry]) -> Result<(), DatapathError> {
-        let before = self.installed_entries(vni, ip)?;
-        for entry in now.iter().filter(|entry| !before.contains(entry)) {
-            for (key, backend) in entry.keyed_backends() {
-                put(&mut self.services.backends, "TASKS", key, backend)?;
-            }
-            put(&mut self.services.vips, "VIPS", entry.key, entry.value)?;
+    fn replace(&mut self, vni: u32, ip: IpAddr, now: Vec<Entry>) -> Result<(), DatapathError> {
+        if self.installed.is_none() {
+            self.read(&mut Vec::new())?;
         }
-        let (mut unused, mut gone) = (Vec::new(), Vec::new());
+        // After a failure it stays unknown what is installed.
+        let mut installed = self.installed.take().unwrap_or_default();
+        let mut before = installed.remove(&(vni, ip)).unwrap_or_default();
+        for new in &now {
+            self.write(new, before.iter().find(|old| old.key == new.key))?;
+        }
+        // The default entry holds the backends of the others.
+        before.sort_unstable_by_key(|old| old.key.protocol == 0);
         for old in &before {
-            let new = now.iter().find(|new| new.key == old.key);
-            if new.is_none() {
-                remove(&mut self.services.vips, "VIPS", old.key)?;
-            }
-            let backends = new.map_or(&[][..], |new| &new.backends);
-            unused.extend(old.keyed_backends().skip(backends.len()).map(|(key, _)| key));
-            gone.extend(old.backends.iter().filter(|backend| !backends.contains(backend)));
+            self.remove_unused(old, now.iter().find(|new| new.key == old.key))?;
         }
-        if gone.is_empty() && unused.is_empty() {
-            return Ok(());
-        }
-        // A running program may have read the old count and be about to look up the last backend, or have picked a
-        // backend and not yet recorded the flow.
-        slots::wait_for_programs().map_err(|source| DatapathError::Kernel {
-            action: "wait for running programs".to_owned(),
-            source,
-        })?;
-        unused.iter().try_for_each(|key| remove(&mut self.services.backends, "TASKS", key))?;
-        self.remove_backend_state(vni, ip, &gone)
-    }
-
-    /// The installed entries of a VIP, with the default entry last.
-    fn installed_entries(&self, vni: Vni, ip: IpAddr) -> Result<Vec<Entry>, DatapathError> {
-        let Services { vips, backends, .. } = &self.services;
-        if vips.get(&VipKey::all(vni.get(), ip.into()), 0).is_err() {
-            return Ok(Vec::new());
-        }
-        let mut found = entries(vips, "VIPS")?;
-        found.retain(|(key, _)| key.vni == vni.get() && key.vip == ip.into());
-        found.sort_unstable_by_key(|(key, _)| key.protocol == 0);
-        let read = |(key, value)| Entry::read(key, value, |backend_key| backends.get(&backend_key, 0).ok());
-        Ok(found.into_iter().map(read).collect())
-    }
-
-    /// Removes the affinity entries, non-TCP flows and flow counters of deleted backends. TCP connections stay.
-    fn remove_backend_state(&mut self, vni: Vni, ip: IpAddr, gone: &[Backend]) -> Result<(), DatapathError> {
-        let removed: BTreeSet<_> = gone.iter().map(|backend| (backend.ip.to_ip(), backend.port)).collect();
-        let is_gone = |(key, flow): &(FlowKey, Flow)| {
-            let view = key.view & !FlowKey::EXTERNAL;
-            (view == FlowKey::AFFINITY || view == FlowKey::INSIDE && key.protocol != protocol::TCP)
-                && key.peer.to_ip() == ip
-                && [[0; 2], flow.peer_port].iter().any(|port| removed.contains(&(flow.peer.to_ip(), *port)))
+        let addresses = |entries: &[Entry]| {
+            entries.iter().flat_map(|entry| entry.serving.keys()).map(SocketAddr::ip).collect()
         };
-        for (map, name) in
-            [(&mut self.services.recent, "RECENT"), (&mut self.services.external_flows, "GUESTS")]
-        {
-            for (key, _) in entries(map, name)?.iter().filter(|entry| is_gone(entry)) {
-                remove(map, name, key)?;
+        let (had, has): (BTreeSet<_>, BTreeSet<_>) = (addresses(&before), addresses(&now));
+        for backend in had.difference(&has) {
+            let key = BackendCounterKey::new(vni, ip.into(), (*backend).into());
+            ignore_missing(FLOW_COUNTS, self.flow_counts.remove(&key))?;
+        }
+        if !now.is_empty() {
+            installed.insert((vni, ip), now);
+        }
+        self.installed = Some(installed);
+        Ok(())
+    }
+
+    /// Writes the parts of an entry that differ from the old one.
+    fn write(&mut self, new: &Entry, old: Option<&Entry>) -> Result<(), DatapathError> {
+        for (at, state) in &new.serving {
+            if old.is_none_or(|old| old.serving.get(at) != Some(state)) {
+                put(&mut self.serving, "SERVING", new.serving_key(*at), *state)?;
             }
         }
-        for backend in gone {
-            ignore_missing(
-                "TAKEN",
-                self.services.flow_counts.remove(&BackendCounterKey::new(vni.get(), ip.into(), backend.ip)),
-            )?;
+        for (key, backend) in new.keyed_backends() {
+            if old.is_none_or(|old| old.backends.get(key.index as usize) != Some(&backend)) {
+                put(&mut self.backends, "BACKENDS", key, backend)?;
+            }
+        }
+        if old.is_none_or(|old| old.value != new.value) {
+            put(&mut self.vips, "VIPS", new.key, new.value)?;
         }
         Ok(())
     }
 
-    /// Removes the connections of a deleted container.
-    pub(super) fn remove_client_flows(&mut self, ifindex: Ifindex) -> Result<(), DatapathError> {
-        let index = client(ifindex.0);
-        if self.services.clients.get(&index, 0).map_err(on_map("CLIENTS"))? == 0 {
-            return Ok(());
+    /// Removes the parts of an entry that the new one lacks.
+    fn remove_unused(&mut self, old: &Entry, new: Option<&Entry>) -> Result<(), DatapathError> {
+        if new.is_none() {
+            remove(&mut self.vips, "VIPS", old.key)?;
         }
-        for (key, _) in entries(&self.services.flows, "FLOWS")? {
-            if key.ifindex == ifindex.0 {
-                remove(&mut self.services.flows, "FLOWS", key)?;
-            }
+        for (key, _) in old.keyed_backends().skip(new.map_or(0, |new| new.backends.len())) {
+            remove(&mut self.backends, "BACKENDS", key)?;
         }
-        let others = entries(&self.ports, "PORTS")?.into_iter().map(|(other, _)| other);
-        if others.filter(|other| *other != ifindex.0).any(|other| client(other) == index) {
-            return Ok(());
+        for at in old.serving.keys().filter(|at| new.is_none_or(|new| !new.serving.contains_key(at))) {
+            remove(&mut self.serving, "SERVING", old.serving_key(*at))?;
         }
-        self.services.clients.set(index, 0, 0).map_err(on_map("CLIENTS"))
+        Ok(())
     }
 
     /// The number of flows from this node's containers that each backend received.
     pub(super) fn flows(&self) -> Result<Flows, DatapathError> {
         let mut flows = Flows::new();
-        for entry in &self.services.flow_counts {
-            let (key, values) = entry.map_err(on_map("TAKEN"))?;
+        for entry in &self.flow_counts {
+            let (key, values) = entry.map_err(on_map(FLOW_COUNTS))?;
             if let Ok(vni) = Vni::new(key.vni) {
                 flows.insert((vni, key.vip.to_ip(), key.backend.to_ip()), sum(&values));
             }

@@ -11,10 +11,7 @@ use std::{
 
 use aya::maps::MapData;
 use overlay_common::map::{Fdb, MAX_SLOTS, Slice};
-use rustix::{
-    mm::{MapFlags, ProtFlags, mmap, munmap},
-    thread::{MembarrierCommand, membarrier},
-};
+use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 use super::errors::{on_map, refused};
 use crate::kernel::datapath::DatapathError;
@@ -79,10 +76,4 @@ impl Drop for Slots {
             tracing::warn!(%errno, "cannot unmap {NAME}");
         }
     }
-}
-
-/// Waits until all running programs have finished (`MEMBARRIER_CMD_GLOBAL` is `synchronize_rcu`). Fails on kernels with
-/// `nohz_full` CPUs.
-pub(super) fn wait_for_programs() -> io::Result<()> {
-    Ok(membarrier(MembarrierCommand::Global)?)
 }

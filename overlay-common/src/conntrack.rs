@@ -1,0 +1,229 @@
+//! The state machine of a tracked connection, and its timeouts.
+//!
+//! It follows flags only. Sequence numbers are left to the endpoints and, for external clients, to netfilter.
+
+use crate::{header::protocol, map::map_type, tcp};
+
+/// A time since boot (`CLOCK_MONOTONIC`) or a duration, in whole seconds.
+#[repr(transparent)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct Seconds(pub u32);
+
+impl Seconds {
+    /// A timeout that never ends.
+    pub const NEVER: Self = Self(u32::MAX);
+
+    /// The time since an earlier one. Another CPU may have read the clock later, which gives 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn since(self, earlier: Self) -> Self {
+        Self(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// How long the later fragments of a datagram follow its first one.
+pub const FRAGMENT_TIMEOUT: Seconds = Seconds(3);
+
+map_type! {
+    /// How long a connection may be idle, by state. An established TCP connection of a local client never expires.
+    pub struct Timeouts {
+        /// TCP, before the handshake is complete.
+        pub handshake: Seconds,
+        /// TCP, after a FIN in each direction or a RST.
+        pub closed: Seconds,
+        /// TCP, after a FIN in one direction.
+        pub half_closed: Seconds,
+        /// TCP, while data or a FIN has got no reply. Linux retransmits at least every 120 s (`TCP_RTO_MAX`).
+        pub unacknowledged: Seconds,
+        /// Established TCP of an external client.
+        pub external: Seconds,
+        /// UDP and SCTP before the first reply, and ICMP echo.
+        pub udp_unreplied: Seconds,
+        /// UDP and SCTP after a reply.
+        pub udp: Seconds,
+    } size 28, align 4
+}
+
+impl Timeouts {
+    /// Those of `nf_conntrack`, with kube-proxy's value for `half_closed`.
+    pub const DEFAULT: Self = Self {
+        handshake: Seconds(60),
+        closed: Seconds(10),
+        half_closed: Seconds(60 * 60),
+        unacknowledged: Seconds(300),
+        external: Seconds(5 * 24 * 60 * 60),
+        udp_unreplied: Seconds(30),
+        udp: Seconds(120),
+    };
+}
+
+map_type! {
+    /// The state of a connection. The two directions may update it concurrently, so each field is written by itself.
+    pub struct Progress {
+        /// When the last packet was seen.
+        pub seen: Seconds,
+        /// `Progress::NEW` or one of the following constants.
+        pub state: u8,
+        /// For the original and the reply direction: `tcp::FIN` if it has sent one. In the state `RESET`, `tcp::ACK`
+        /// if it has sent anything since.
+        pub sent: [u8; 2],
+        /// 1 or 2 if the last data or FIN of the original or the reply direction has got no reply; else 0.
+        pub awaiting: u8,
+    } size 8, align 4
+}
+
+/// What the state machine needs to know of a packet.
+#[derive(Clone, Copy, Debug)]
+pub struct Segment {
+    /// The transport protocol.
+    pub protocol: u8,
+    /// The TCP flags; 0 for other protocols.
+    pub flags: u8,
+    /// Whether it travels in the reply direction.
+    pub is_reply: bool,
+}
+
+impl Progress {
+    /// State: only the client has sent.
+    pub const NEW: u8 = 0;
+    /// State: the backend has replied.
+    pub const REPLIED: u8 = 1;
+    /// State: the client has sent again after the reply; for TCP, the handshake is complete.
+    pub const ESTABLISHED: u8 = 2;
+    /// State: both directions have sent a FIN.
+    pub const CLOSED: u8 = 3;
+    /// State: one direction has sent a RST.
+    pub const RESET: u8 = 4;
+
+    /// The state before a connection's first packet.
+    #[inline(always)]
+    pub const fn new(now: Seconds) -> Self {
+        Self { seen: now, state: Self::NEW, sent: [0; 2], awaiting: 0 }
+    }
+
+    /// Updates the state for a packet. `is_picked_up`: the handshake of this TCP connection was not seen.
+    #[inline(always)]
+    pub const fn advance(&mut self, segment: Segment, is_picked_up: bool, now: Seconds) {
+        let Segment { protocol, flags, is_reply } = segment;
+        self.seen = now;
+        if flags & tcp::RST != 0 {
+            (self.state, self.sent) = (Self::RESET, [0; 2]);
+            return;
+        }
+        let sent = if self.state == Self::RESET { tcp::ACK } else { flags & tcp::FIN };
+        self.sent[is_reply as usize] |= sent;
+        let both = self.sent[0] & self.sent[1];
+        let is_ack = match protocol {
+            protocol::TCP => flags & (tcp::SYN | tcp::ACK) == tcp::ACK,
+            protocol::ICMP | protocol::ICMPV6 => false,
+            _ => true,
+        };
+        self.state = match self.state {
+            // The receiver ignored the RST, for example because it was outside the window.
+            Self::RESET if both != 0 => Self::ESTABLISHED,
+            _ if both & tcp::FIN != 0 => Self::CLOSED,
+            Self::NEW if is_reply && is_picked_up => Self::ESTABLISHED,
+            Self::NEW if is_reply => Self::REPLIED,
+            Self::REPLIED if !is_reply && is_ack => Self::ESTABLISHED,
+            state => state,
+        };
+        // A bare ACK, such as a window update, expects no reply.
+        if flags & (tcp::PSH | tcp::FIN) != 0 {
+            self.awaiting = 1 + is_reply as u8;
+        } else if self.awaiting != 1 + is_reply as u8 {
+            self.awaiting = 0;
+        }
+    }
+
+    /// Whether the connection is closed or reset.
+    #[inline(always)]
+    pub const fn is_closed(self) -> bool {
+        self.state >= Self::CLOSED
+    }
+
+    /// Whether a FIN or a RST has been seen, so that a SYN with the same tuple opens another connection.
+    #[inline(always)]
+    pub const fn is_closing(self) -> bool {
+        self.is_closed() || (self.sent[0] | self.sent[1]) & tcp::FIN != 0
+    }
+
+    /// The time since the last packet.
+    #[inline(always)]
+    pub const fn idle(self, now: Seconds) -> Seconds {
+        now.since(self.seen)
+    }
+
+    /// How long the connection may stay idle in this state.
+    #[inline(always)]
+    pub const fn timeout(self, protocol: u8, is_external: bool, timeouts: &Timeouts) -> Seconds {
+        match (protocol, self.state) {
+            (protocol::TCP, Self::NEW | Self::REPLIED) => timeouts.handshake,
+            (protocol::TCP, Self::ESTABLISHED) if self.awaiting != 0 => timeouts.unacknowledged,
+            (protocol::TCP, Self::ESTABLISHED) if self.is_closing() => timeouts.half_closed,
+            (protocol::TCP, Self::ESTABLISHED) if is_external => timeouts.external,
+            (protocol::TCP, Self::ESTABLISHED) => Seconds::NEVER,
+            (protocol::TCP, _) => timeouts.closed,
+            (protocol::ICMP | protocol::ICMPV6, _) | (_, Self::NEW) => timeouts.udp_unreplied,
+            _ => timeouts.udp,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tcp::{ACK, FIN, PSH, RST, SYN};
+
+    const T: Timeouts = Timeouts::DEFAULT;
+    const HANDSHAKE: [(bool, u8); 3] = [(false, SYN), (true, SYN | ACK), (false, ACK)];
+
+    /// The timeout of a local client's connection after these packets, each given as (is a reply, flags).
+    fn timeout(protocol: u8, is_picked_up: bool, packets: &[&[(bool, u8)]]) -> Seconds {
+        let mut progress = Progress::new(Seconds(0));
+        for &(is_reply, flags) in packets.iter().copied().flatten() {
+            progress.advance(Segment { protocol, flags, is_reply }, is_picked_up, Seconds(1));
+        }
+        progress.timeout(protocol, false, &T)
+    }
+
+    fn after_handshake(packets: &[(bool, u8)]) -> Seconds {
+        timeout(protocol::TCP, false, &[&HANDSHAKE, packets])
+    }
+
+    #[test]
+    fn only_a_complete_handshake_establishes_a_connection() {
+        let syn_flood = [(false, SYN), (true, SYN | ACK), (false, SYN), (true, SYN | ACK)];
+        assert_eq!(timeout(protocol::TCP, false, &[&syn_flood]), T.handshake);
+        assert_eq!(timeout(protocol::TCP, false, &[&[(false, SYN), (false, ACK)]]), T.handshake);
+        assert_eq!(after_handshake(&[]), Seconds::NEVER);
+        assert_eq!(timeout(protocol::TCP, true, &[&[(false, PSH | ACK), (true, ACK)]]), Seconds::NEVER);
+    }
+
+    #[test]
+    fn a_connection_whose_peer_is_gone_expires() {
+        assert_eq!(after_handshake(&[(false, PSH | ACK), (false, ACK)]), T.unacknowledged);
+        assert_eq!(after_handshake(&[(true, FIN | ACK)]), T.unacknowledged);
+        assert_eq!(after_handshake(&[(false, PSH | ACK), (true, ACK)]), Seconds::NEVER);
+        assert_eq!(after_handshake(&[(true, PSH | ACK), (false, ACK), (false, ACK)]), Seconds::NEVER);
+    }
+
+    #[test]
+    fn two_fins_or_a_reset_close_a_connection() {
+        assert_eq!(after_handshake(&[(false, FIN | ACK), (true, ACK)]), T.half_closed);
+        assert_eq!(after_handshake(&[(false, FIN | ACK), (true, FIN | ACK), (false, ACK)]), T.closed);
+        assert_eq!(after_handshake(&[(true, RST), (false, PSH | ACK), (false, PSH | ACK)]), T.closed);
+    }
+
+    #[test]
+    fn traffic_in_both_directions_revives_a_reset_connection() {
+        assert_eq!(after_handshake(&[(false, RST), (true, ACK), (false, ACK)]), Seconds::NEVER);
+    }
+
+    #[test]
+    fn a_reply_extends_the_timeout_of_udp_but_not_of_an_echo() {
+        assert_eq!(timeout(protocol::UDP, false, &[&[(false, 0); 2]]), T.udp_unreplied);
+        assert_eq!(timeout(protocol::UDP, false, &[&[(false, 0), (true, 0)]]), T.udp);
+        assert_eq!(timeout(protocol::ICMP, false, &[&[(false, 0), (true, 0), (false, 0)]]), T.udp_unreplied);
+    }
+}

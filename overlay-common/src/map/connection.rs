@@ -1,0 +1,266 @@
+//! The connection table: `CONNECTIONS`, `CT_LRU` and `CT_LRU_EXTERNAL`, and the maps that describe it.
+//!
+//! A connection is tracked at the port of a local endpoint, with one entry per direction. An entry's key is the tuple
+//! that arrives, and its value is the tuple to rewrite it to. The inverse of that is the key of the other entry, its
+//! *twin*. The entry of the original direction holds the connection's state.
+
+use super::{Backend, map_type};
+use crate::{
+    Ip16, MacAddr,
+    conntrack::{Progress, Seconds, Timeouts},
+    copy, entropy,
+};
+
+/// The smallest and the largest capacity of the table, in established connections.
+pub const MIN_CONNECTIONS: u32 = 1 << 6;
+/// See `MIN_CONNECTIONS`.
+pub const MAX_CONNECTIONS: u32 = 1 << 24;
+/// Capacity of `FRAGMENTS`, in datagrams.
+pub const MAX_FRAGMENTED: u32 = 1 << 13;
+/// Number of slots in `CT_PORTS`.
+pub const PORT_SLOTS: u32 = 1 << 14;
+
+map_type! {
+    /// A key of the connection table.
+    pub struct ConnectionKey {
+        /// The source address.
+        pub src: Ip16,
+        /// The destination address.
+        pub dst: Ip16,
+        /// The source port, big-endian; the identifier of an ICMP echo request.
+        pub src_port: [u8; 2],
+        /// The destination port, big-endian; the identifier of an ICMP echo reply.
+        pub dst_port: [u8; 2],
+        /// Interface index of the endpoint's port, host order.
+        pub ifindex: u32,
+        /// The transport protocol.
+        pub protocol: u8,
+        /// `ConnectionKey::OUTBOUND` or `INBOUND`.
+        pub direction: u8,
+        /// For an external client's packets to a backend, the MAC address of the ingress host; else zero. Two ingress
+        /// hosts may forward the same tuple.
+        pub via: MacAddr,
+    } size 48, align 8
+}
+
+impl ConnectionKey {
+    /// Direction: the endpoint sends the packet.
+    pub const OUTBOUND: u8 = 0;
+    /// Direction: the packet is delivered to the endpoint.
+    pub const INBOUND: u8 = 1;
+
+    /// The hash of the tuple.
+    #[inline(always)]
+    pub const fn hash(&self) -> u64 {
+        let ([a, b], [c, d]) = (self.src_port, self.dst_port);
+        entropy::flow(self.src, self.dst, self.protocol, u32::from_ne_bytes([a, b, c, d]))
+    }
+
+    /// Makes this the key of the twin of an entry. Works in place, since BPF stack is scarce.
+    #[inline(always)]
+    pub fn set_twin(&mut self, key: &Self, entry: &Connection) {
+        copy(&mut self.src, &entry.dst);
+        copy(&mut self.dst, &entry.src);
+        (self.src_port, self.dst_port) = (entry.dst_port, entry.src_port);
+        (self.ifindex, self.protocol) = (key.ifindex, key.protocol);
+        self.direction = key.direction ^ u8::from(!entry.has(Connection::HAIRPIN));
+        let has_via = entry.has(Connection::RETURN_PATH) && entry.has(Connection::REPLY);
+        self.via = MacAddr::from_word(if has_via { entry.mac.word() } else { 0 });
+    }
+}
+
+map_type! {
+    /// An entry of the connection table: the translation of one direction of a connection.
+    pub struct Connection {
+        /// The translated source address.
+        pub src: Ip16,
+        /// The translated destination address.
+        pub dst: Ip16,
+        /// The translated source port, as in the key.
+        pub src_port: [u8; 2],
+        /// The translated destination port, as in the key.
+        pub dst_port: [u8; 2],
+        /// The MAC address of the endpoint's peer: the destination of outbound frames, the source of inbound ones.
+        pub mac: MacAddr,
+        /// Bits of `Connection::REPLY` and the following constants. They never change.
+        pub flags: u16,
+        /// A hash of the original key and its translation, which twins share. It tells a twin from a later entry with the same key.
+        pub id: u32,
+        /// The connection's state; unused in the reply direction.
+        pub progress: Progress,
+        /// `ConntrackConfig::generation` when the backend was last known to be serving.
+        pub generation: u32,
+        /// Zero. Room for a policy's verdict, rule and revision, and for this direction's packet and byte counts.
+        pub reserved: [u32; 7],
+    } size 88, align 8
+}
+
+impl Connection {
+    /// The entry is that of the reply direction.
+    pub const REPLY: u16 = 1;
+    /// The backend is behind the client's own port, so both directions are outbound and have the VIP as their source.
+    pub const HAIRPIN: u16 = 1 << 1;
+    /// The client is external. The connection counts against that quota, and expires when idle.
+    pub const EXTERNAL: u16 = 1 << 2;
+    /// The endpoint is the backend of an external client, and `mac` is the ingress host.
+    pub const RETURN_PATH: u16 = 1 << 3;
+    /// The original destination is a VIP.
+    pub const SERVICE: u16 = 1 << 4;
+    /// The first packet seen was not the connection's first.
+    pub const PICKED_UP: u16 = 1 << 5;
+    /// Not a connection, and without a twin: reserves the reply tuple of an untranslated TCP connection.
+    pub const RESERVATION: u16 = 1 << 6;
+
+    /// Whether any of these flags is set.
+    #[inline(always)]
+    pub const fn has(&self, flags: u16) -> bool {
+        self.flags & flags != 0
+    }
+
+    /// Makes this a new entry that leaves the packets of a key unchanged.
+    #[inline(always)]
+    pub fn set_identity(&mut self, key: &ConnectionKey, mac: &MacAddr, flags: u16, now: Seconds) {
+        copy(&mut self.src, &key.src);
+        copy(&mut self.dst, &key.dst);
+        (self.src_port, self.dst_port) = (key.src_port, key.dst_port);
+        copy(&mut self.mac, mac);
+        (self.flags, self.progress) = (flags, Progress::new(now));
+    }
+
+    /// Sets the ID of an original entry. Two CPUs that open the same connection get the same ID.
+    #[inline(always)]
+    pub const fn set_id(&mut self, key: &ConnectionKey) {
+        let ([a, b], [c, d]) = (self.src_port, self.dst_port);
+        let translated = entropy::flow(self.src, self.dst, key.direction, u32::from_ne_bytes([a, b, c, d]));
+        self.id = entropy::pick_index(u32::MAX, key.hash().rotate_left(17) ^ translated ^ key.via.word());
+    }
+
+    /// Makes this the reply entry of a connection; `mac` is the address that the client has for its peer.
+    #[inline(always)]
+    pub fn set_reply(&mut self, key: &ConnectionKey, original: &Self, mac: &MacAddr) {
+        copy(&mut self.src, &key.dst);
+        copy(&mut self.dst, &key.src);
+        (self.src_port, self.dst_port) = (key.dst_port, key.src_port);
+        copy(&mut self.mac, mac);
+        (self.flags, self.id, self.progress) = (original.flags | Self::REPLY, original.id, original.progress);
+    }
+
+    /// The index of the connection's class in `ConntrackUsage`.
+    #[inline(always)]
+    pub const fn class(&self) -> usize {
+        (self.flags / Self::EXTERNAL & 1) as usize
+    }
+
+    /// Whether an original entry or a reservation has timed out.
+    #[inline(always)]
+    pub const fn is_expired(&self, protocol: u8, timeouts: &Timeouts, now: Seconds) -> bool {
+        self.progress.idle(now).0 > self.progress.timeout(protocol, self.has(Self::EXTERNAL), timeouts).0
+    }
+}
+
+map_type! {
+    /// The value of `CT_CONFIG`, a one-element array that the agent writes.
+    pub struct ConntrackConfig {
+        /// The idle timeouts.
+        pub timeouts: Timeouts,
+        /// Incremented when a backend stops serving, so that flows check theirs again.
+        pub generation: u32,
+        /// Maximum number of established connections.
+        pub max: u32,
+        /// How many of those may belong to external clients.
+        pub max_external: u32,
+        /// Per class: the connections that the agent has added, less those that it has removed.
+        pub adjustment: [i64; 2],
+    } size 56, align 8
+}
+
+map_type! {
+    /// The value of `CT_USAGE`, a one-element array of counters that the programs increment. Index 0 is for local
+    /// clients and the whole table, index 1 for external clients and their quota.
+    pub struct ConntrackUsage {
+        /// Connections added to `CONNECTIONS`.
+        pub added: [u64; 2],
+        /// Connections removed from it.
+        pub removed: [u64; 2],
+        /// Packets dropped because that limit was reached.
+        pub refused: [u64; 2],
+    } size 48, align 8
+}
+
+impl ConntrackConfig {
+    /// The number of established connections of a class.
+    #[inline(always)]
+    pub const fn used(&self, usage: &ConntrackUsage, class: usize) -> u64 {
+        let counted = usage.added[class].wrapping_sub(usage.removed[class]).cast_signed();
+        let used = counted.wrapping_add(self.adjustment[class]);
+        if used < 0 { 0 } else { used.cast_unsigned() }
+    }
+
+    /// The index of the limit that keeps out another connection of a class, if any. With `half`, half of each limit
+    /// applies.
+    #[inline(always)]
+    pub const fn reached_limit(&self, usage: &ConntrackUsage, class: usize, half: bool) -> Option<usize> {
+        let (local, external) = (self.used(usage, 0), self.used(usage, 1));
+        if local + external >= (self.max >> half as u32) as u64 {
+            Some(0)
+        } else if class != 0 && external >= (self.max_external >> half as u32) as u64 {
+            Some(1)
+        } else {
+            None
+        }
+    }
+}
+
+map_type! {
+    /// The value of `CT_PORTS`: which lookups a port's packets need. Each flag has its own byte, so that CPUs can set
+    /// them concurrently.
+    pub struct PortTracking {
+        /// The endpoint has had a translated flow as a client.
+        pub is_client: u8,
+        /// One such flow was addressed to a backend directly, and got another source port.
+        pub has_moved: u8,
+        /// The port has had a flow of an external client.
+        pub has_external: u8,
+        pad: [u8; 5],
+    } size 8, align 1
+}
+
+impl PortTracking {
+    /// A port that has had no entries.
+    pub const NONE: Self = Self { is_client: 0, has_moved: 0, has_external: 0, pad: [0; 5] };
+
+    /// A port's slot. Ports may share one, which only costs extra lookups.
+    #[inline(always)]
+    pub const fn slot(ifindex: u32) -> u32 {
+        ifindex % PORT_SLOTS
+    }
+
+    /// Sets the flags that a connection needs, given its original entry or its reservation.
+    #[inline(always)]
+    pub const fn add(&mut self, original: &Connection) {
+        if original.has(Connection::EXTERNAL) && self.has_external == 0 {
+            self.has_external = 1;
+        }
+        if original.has(Connection::RETURN_PATH | Connection::RESERVATION) {
+            return;
+        }
+        if self.is_client == 0 {
+            self.is_client = 1;
+        }
+        if !original.has(Connection::SERVICE) {
+            self.has_moved = 1;
+        }
+    }
+}
+
+map_type! {
+    /// The value of `AFFINITY`. Its key is that of the client's outbound packets, with source port 0.
+    pub struct Affinity {
+        /// The client's backend.
+        pub backend: Backend,
+        /// When the client last opened a connection.
+        pub used: Seconds,
+        /// The service's affinity timeout at that time.
+        pub timeout: Seconds,
+    } size 32, align 8
+}

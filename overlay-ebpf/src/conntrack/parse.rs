@@ -1,0 +1,268 @@
+//! Derives a packet's key, and locates the fields that translation changes.
+
+use aya_ebpf::programs::TcContext;
+use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
+use overlay_common::{
+    DropReason, Ip16, MacAddr, copy,
+    fast_path::FrameV4,
+    fragment,
+    header::{Eth, Ports, ethertype, protocol},
+    icmp,
+    map::{ConnectionKey, Fdb},
+    mark, tcp,
+};
+
+use super::Tracking;
+use crate::{
+    helpers,
+    inner::{MAX_OFFSET, Transport},
+    maps::{self, Network},
+    packet::{ETH, Packet},
+    stage::{self, DONE, Outcome, Skb},
+};
+
+/// The packet is of a kind that is not tracked.
+const NO_FLOW: Outcome = -2;
+
+/// Where a packet shows its flow.
+#[repr(C)]
+pub(crate) struct Headers {
+    /// The source address of an ICMP error. Its key is that of the replies to the packet that it quotes.
+    pub(super) error_src: Ip16,
+    /// The MAC address of the endpoint's peer: the destination of an outbound frame, the source of an inbound one.
+    pub(super) peer_mac: MacAddr,
+    /// Offset of the IP header with the flow's addresses: the packet's own, or the one that an ICMP error quotes.
+    ip: u16,
+    /// Offset of the transport header with the flow's ports.
+    transport: u16,
+    /// Offset of the packet's own transport header.
+    outermost: u16,
+    /// The ID of a fragmented datagram.
+    datagram: [u8; 4],
+    /// The TCP flags; 0 for other packets.
+    pub(crate) flags: u8,
+    /// Bits of `Headers::V6`, `FIRST_FRAGMENT` and `LATER_FRAGMENT`.
+    bits: u8,
+}
+
+impl Headers {
+    const V6: u8 = 1;
+    const FIRST_FRAGMENT: u8 = 2;
+    const LATER_FRAGMENT: u8 = 4;
+
+    #[inline(always)]
+    pub(super) fn ip(&self) -> usize {
+        usize::from(self.ip) & MAX_OFFSET
+    }
+
+    #[inline(always)]
+    pub(crate) fn transport(&self) -> usize {
+        usize::from(self.transport) & MAX_OFFSET
+    }
+
+    #[inline(always)]
+    pub(super) fn outermost(&self) -> usize {
+        usize::from(self.outermost) & MAX_OFFSET
+    }
+
+    #[inline(always)]
+    pub(crate) const fn is_v6(&self) -> bool {
+        self.bits & Self::V6 != 0
+    }
+
+    /// Whether the packet is an ICMP error.
+    #[inline(always)]
+    pub(crate) const fn is_error(&self) -> bool {
+        self.ip != ETH as u16
+    }
+
+    /// Whether the packet is the first fragment of a datagram other than an ICMP error.
+    #[inline(always)]
+    pub(super) const fn is_first_fragment(&self) -> bool {
+        self.bits & Self::FIRST_FRAGMENT != 0 && !self.is_error()
+    }
+
+    /// Whether the packet is a fragment without a transport header.
+    #[inline(always)]
+    pub(crate) const fn is_later_fragment(&self) -> bool {
+        self.bits & Self::LATER_FRAGMENT != 0
+    }
+
+    /// Turns a key into the one that all fragments of the datagram share.
+    #[inline(always)]
+    pub(super) const fn set_datagram(&self, key: &mut ConnectionKey) {
+        let [a, b, c, d] = self.datagram;
+        (key.src_port, key.dst_port) = ([a, b], [c, d]);
+        if self.is_v6() {
+            // Later fragments do not name the protocol, and all protocols share the IDs (RFC 8200 section 4.5).
+            key.protocol = protocol::FRAGMENT;
+        }
+    }
+
+    #[inline(always)]
+    const fn set_fragment(&mut self, id: [u8; 4], is_later: bool) {
+        self.datagram = id;
+        self.bits |= if is_later { Self::LATER_FRAGMENT } else { Self::FIRST_FRAGMENT };
+    }
+}
+
+/// Parses a packet from the endpoint behind the current device. Returns `DONE` or `NO_FLOW`.
+#[inline(always)]
+pub(super) fn outbound(skb: Skb) -> Outcome {
+    parse(skb, u64::from(Packet::new(&TcContext::new(skb)).ifindex()), ConnectionKey::OUTBOUND.into())
+}
+
+/// Parses a packet for the endpoint behind a port. Returns `DONE` or `NO_FLOW`.
+#[inline(always)]
+pub(super) fn inbound(skb: Skb, ifindex: u64) -> Outcome {
+    parse(skb, ifindex, ConnectionKey::INBOUND.into())
+}
+
+#[unsafe(export_name = "conntrack_parse")]
+#[inline(never)]
+extern "C" fn parse(skb: Skb, ifindex: u64, direction: u64) -> Outcome {
+    stage::run(skb, |pkt, context| {
+        let Tracking { headers, now, generation, has_external, packet, .. } = &mut context.tracking;
+        // Read before any backend is, so that a later change of backends cannot go unnoticed.
+        *generation = maps::conntrack_config()?.generation;
+        (*now, *has_external) = (maps::seconds(), maps::port_tracking(ifindex as u32).has_external != 0);
+        let key = &mut packet.both().0.key;
+        (key.ifindex, key.direction, key.via) =
+            (ifindex as u32, direction as u8, MacAddr::from_word(helpers::zero()));
+        Ok(if read(&pkt, key, headers)? { DONE } else { NO_FLOW })
+    })
+}
+
+/// Whether an IPv4 packet's source MAC address is derived from its source IP address, which no external client's is.
+#[inline(always)]
+pub(super) fn has_derived_source(skb: Skb) -> bool {
+    let ctx = TcContext::new(skb);
+    Packet::new(&ctx).at::<FrameV4>(0).is_ok_and(|frame| {
+        frame.protocol().is_some() && frame.macs.is_from(&MacAddr::from_ipv4(frame.from.into()))
+    })
+}
+
+/// If an inbound packet comes from an external client, adds its ingress host to the key and returns `DONE`.
+#[unsafe(export_name = "conntrack_ingress_host")]
+#[inline(never)]
+pub(super) extern "C" fn ingress_host(skb: Skb) -> Outcome {
+    stage::run(skb, |pkt, context| {
+        let Tracking { headers, packet, .. } = &mut context.tracking;
+        let key = &mut packet.both().0.key;
+        let network = Network::of(maps::port(key.ifindex)?);
+        let is_forwarded = match maps::fdb(network, headers.peer_mac)?.delivery() {
+            Fdb::UNDERLAY => true,
+            // Without the mark it is a reply to egress traffic.
+            Fdb::PEER => mark::needs_return_path(pkt.mark()),
+            // It comes from a routed network, to which the reply has a route.
+            _ => false,
+        };
+        if !is_forwarded || maps::neigh(network, key.src).is_ok() {
+            return Ok(NO_FLOW);
+        }
+        copy(&mut key.via, &headers.peer_mac);
+        Ok(DONE)
+    })
+}
+
+/// Reads a packet's tuple, and returns whether it has one.
+#[inline(always)]
+fn read(pkt: &Packet<'_>, key: &mut ConnectionKey, headers: &mut Headers) -> Result<bool, DropReason> {
+    (key.protocol, key.src_port, key.dst_port) = (0, [0; 2], [0; 2]);
+    (headers.ip, headers.transport, headers.flags, headers.bits) = (ETH as u16, 0, 0, 0);
+    let eth = pkt.at::<Eth>(0)?;
+    copy(&mut headers.peer_mac, if key.direction == ConnectionKey::OUTBOUND { &eth.dst } else { &eth.src });
+    match eth.ethertype {
+        ethertype::IPV4 => {
+            let ip = pkt.at::<Ipv4Hdr>(ETH)?;
+            (key.src, key.dst, key.protocol) = (Ip16::v4(ip.src_addr), Ip16::v4(ip.dst_addr), ip.proto);
+            headers.transport = (ETH + usize::from(ip.vihl & 0xf) * 4) as u16;
+            if fragment::is_fragment_v4(ip.frags) {
+                headers.set_fragment([0, 0, ip.id[0], ip.id[1]], fragment::is_later_v4(ip.frags));
+            }
+        }
+        ethertype::IPV6 => {
+            let ip = pkt.at::<Ipv6Hdr>(ETH)?;
+            (key.src, key.dst) = (Ip16::v6(ip.src_addr), Ip16::v6(ip.dst_addr));
+            let found = Transport::follow(pkt, ip.next_hdr)?;
+            if found.offset > MAX_OFFSET {
+                return Ok(false);
+            }
+            (key.protocol, headers.transport, headers.bits) =
+                (found.protocol, found.offset as u16, Headers::V6);
+            if let Some(id) = found.fragment {
+                headers.set_fragment(id, found.is_later);
+            }
+        }
+        _ => return Ok(false),
+    }
+    headers.outermost = headers.transport;
+    if headers.is_later_fragment() {
+        headers.set_datagram(key);
+        return Ok(true);
+    }
+    let transport = headers.transport();
+    match key.protocol {
+        protocol::TCP | protocol::UDP | protocol::SCTP => {
+            let ports = pkt.read::<Ports>(transport).ok_or(DropReason::Malformed)?;
+            (key.src_port, key.dst_port) = (ports.src, ports.dst);
+            if key.protocol == protocol::TCP {
+                let [_, flags] = pkt.read(transport + tcp::FLAGS - 1).ok_or(DropReason::Malformed)?;
+                // A truncated segment is dropped by `nat`, and ends no connection.
+                let is_truncated = pkt.len() < transport + tcp::CHECKSUM + 2;
+                headers.flags = if is_truncated { flags & !(tcp::FIN | tcp::RST) } else { flags };
+            }
+            Ok(true)
+        }
+        protocol::ICMP | protocol::ICMPV6 => read_icmp(pkt, key, headers),
+        _ => Ok(false),
+    }
+}
+
+/// The ports of an echo message: its identifier is the source port of a request and the destination port of a reply.
+#[inline(always)]
+const fn echo_ports([kind, _, _, _, a, b, ..]: [u8; icmp::HEADER]) -> ([u8; 2], [u8; 2]) {
+    if matches!(kind, icmp::ECHO_V4 | icmp::ECHO_V6) { ([a, b], [0; 2]) } else { ([0; 2], [a, b]) }
+}
+
+/// Reads an ICMP echo or error message.
+#[inline(always)]
+fn read_icmp(pkt: &Packet<'_>, key: &mut ConnectionKey, headers: &mut Headers) -> Result<bool, DropReason> {
+    let message = pkt.copy::<[u8; icmp::HEADER]>(headers.transport()).ok_or(DropReason::Malformed)?;
+    let (is_echo, is_error) = if headers.is_v6() {
+        (icmp::is_echo_v6(message[0]), icmp::is_error_v6(message[0]))
+    } else {
+        (icmp::is_echo_v4(message[0]), icmp::is_error_v4(message[0]))
+    };
+    if is_echo {
+        (key.src_port, key.dst_port) = echo_ports(message);
+    }
+    if !is_error {
+        return Ok(is_echo);
+    }
+    headers.ip = headers.transport + icmp::HEADER as u16;
+    copy(&mut headers.error_src, &key.src);
+    let sender = if headers.is_v6() {
+        let Some(ip) = pkt.copy::<Ipv6Hdr>(headers.ip()) else { return Ok(false) };
+        (key.src, key.protocol) = (Ip16::v6(ip.dst_addr), ip.next_hdr);
+        headers.transport = headers.ip + Ipv6Hdr::LEN as u16;
+        Ip16::v6(ip.src_addr)
+    } else {
+        let quoted = pkt.copy::<Ipv4Hdr>(headers.ip());
+        let Some(ip) = quoted.filter(|ip| !fragment::is_later_v4(ip.frags)) else { return Ok(false) };
+        (key.src, key.protocol) = (Ip16::v4(ip.dst_addr), ip.proto);
+        headers.transport = headers.ip + u16::from(ip.vihl & 0xf) * 4;
+        Ip16::v4(ip.src_addr)
+    };
+    // An error goes to the sender of the packet that it quotes (`nf_conntrack_inet_error`).
+    if sender != key.dst {
+        return Ok(false);
+    }
+    let Some(quoted) = pkt.copy::<[u8; 8]>(headers.transport()) else { return Ok(false) };
+    (key.dst_port, key.src_port) = match key.protocol {
+        protocol::TCP | protocol::UDP | protocol::SCTP => ([quoted[0], quoted[1]], [quoted[2], quoted[3]]),
+        protocol::ICMP | protocol::ICMPV6 => echo_ports(quoted),
+        _ => return Ok(false),
+    };
+    Ok(true)
+}

@@ -1,0 +1,245 @@
+//! The maps of the connection table.
+//!
+//! `CONNECTIONS` holds the *assured* entries: those of established connections, which nothing evicts. All others are in
+//! an LRU map, which needs no sweep. External clients have their own, so that their floods evict no local flow.
+
+use aya_ebpf::{
+    helpers::bpf_ktime_get_coarse_ns,
+    macros::map,
+    maps::{Array, HashMap, LruHashMap},
+};
+use overlay_common::{
+    DropReason,
+    conntrack::{Progress, Seconds},
+    copy,
+    map::{
+        Connection, ConnectionKey, ConntrackConfig, ConntrackUsage, MAX_FRAGMENTED, PORT_SLOTS, PortTracking,
+    },
+};
+
+use super::{NO_PREALLOC, NOEXIST, SIZED_BY_AGENT};
+
+#[map]
+static CONNECTIONS: HashMap<ConnectionKey, Connection> =
+    HashMap::with_max_entries(SIZED_BY_AGENT, NO_PREALLOC);
+#[map]
+static CT_LRU: LruHashMap<ConnectionKey, Connection> = LruHashMap::with_max_entries(SIZED_BY_AGENT, 0);
+#[map]
+static CT_LRU_EXTERNAL: LruHashMap<ConnectionKey, Connection> =
+    LruHashMap::with_max_entries(SIZED_BY_AGENT, 0);
+#[map]
+static FRAGMENTS: LruHashMap<ConnectionKey, Connection> = LruHashMap::with_max_entries(MAX_FRAGMENTED, 0);
+#[map]
+static CT_CONFIG: Array<ConntrackConfig> = Array::with_max_entries(1, 0);
+#[map]
+static CT_USAGE: Array<ConntrackUsage> = Array::with_max_entries(1, 0);
+#[map]
+static CT_PORTS: Array<PortTracking> = Array::with_max_entries(PORT_SLOTS, 0);
+
+/// `-EEXIST`.
+const EEXIST: i32 = -17;
+
+/// A key, and a copy of its entry.
+#[repr(C)]
+pub(crate) struct Slot {
+    pub(crate) key: ConnectionKey,
+    pub(crate) entry: Connection,
+    /// Whether the entry is in `CONNECTIONS`.
+    pub(crate) is_assured: bool,
+}
+
+/// An entry in its map. Another CPU may delete it and reuse its memory at any time.
+#[derive(Clone, Copy)]
+pub(crate) struct Stored(*mut Connection);
+
+impl Stored {
+    /// Writes the fields of an original entry's state that have changed, unless its memory has been reused.
+    #[inline(always)]
+    pub(crate) fn update(self, id: u32, before: Progress, after: Progress, generation: Option<u32>) {
+        // SAFETY: as in `super::port`, the memory stays that of some entry. The other direction may write
+        // concurrently, but only whole fields, for which every value is valid.
+        let entry = unsafe { &mut *self.0 };
+        if entry.id != id {
+            return;
+        }
+        if after.seen != before.seen {
+            entry.progress.seen = after.seen;
+        }
+        if after.state != before.state {
+            entry.progress.state = after.state;
+        }
+        if after.awaiting != before.awaiting {
+            entry.progress.awaiting = after.awaiting;
+        }
+        for side in 0..2 {
+            if after.sent[side] != before.sent[side] {
+                entry.progress.sent[side] = after.sent[side];
+            }
+        }
+        if let Some(generation) = generation {
+            entry.generation = generation;
+        }
+    }
+}
+
+/// The result of adding an entry whose key must be free.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Added {
+    Yes,
+    Exists,
+    NoMemory,
+}
+
+impl Added {
+    #[inline(always)]
+    const fn of(result: Result<(), i32>) -> Self {
+        match result {
+            Ok(()) => Self::Yes,
+            Err(EEXIST) => Self::Exists,
+            Err(_) => Self::NoMemory,
+        }
+    }
+}
+
+impl Slot {
+    /// Looks up the key and copies its entry. `has_external`: the port has had flows of external clients.
+    #[inline(always)]
+    pub(crate) fn load(&mut self, has_external: bool) -> Option<Stored> {
+        let assured = CONNECTIONS.get_ptr_mut(&self.key);
+        self.is_assured = assured.is_some();
+        let entry = assured
+            .or_else(|| CT_LRU.get_ptr_mut(&self.key))
+            .or_else(|| if has_external { CT_LRU_EXTERNAL.get_ptr_mut(&self.key) } else { None })?;
+        // SAFETY: as in `super::port`.
+        copy(&mut self.entry, unsafe { &*entry });
+        Some(Stored(entry))
+    }
+
+    /// Stores the entry in its LRU map, replacing any other.
+    #[inline(always)]
+    pub(crate) fn store(&self) -> bool {
+        self.insert_lru(0).is_ok()
+    }
+
+    /// Stores the entry in its LRU map, if the key is free there.
+    #[inline(always)]
+    pub(crate) fn add(&self) -> Added {
+        Added::of(self.insert_lru(NOEXIST))
+    }
+
+    #[inline(always)]
+    fn insert_lru(&self, flags: u64) -> Result<(), i32> {
+        if self.entry.has(Connection::EXTERNAL) {
+            CT_LRU_EXTERNAL.insert(&self.key, &self.entry, flags)
+        } else {
+            CT_LRU.insert(&self.key, &self.entry, flags)
+        }
+    }
+
+    /// Stores the entry in `CONNECTIONS`, if the key is free there, and counts its connection.
+    #[inline(always)]
+    pub(crate) fn assure(&self) -> Added {
+        let added = Added::of(CONNECTIONS.insert(&self.key, &self.entry, NOEXIST));
+        if added == Added::Yes && !self.entry.has(Connection::REPLY) {
+            count(|usage| &raw mut usage.added[self.entry.class()]);
+        }
+        added
+    }
+
+    /// Deletes the entry from `CONNECTIONS`.
+    #[inline(always)]
+    pub(crate) fn delete_assured(&self) {
+        if CONNECTIONS.remove(&self.key).is_ok() && !self.entry.has(Connection::REPLY) {
+            count(|usage| &raw mut usage.removed[self.entry.class()]);
+        }
+    }
+
+    /// Deletes the entry. An assured one may have left a copy in its LRU map.
+    #[inline(always)]
+    pub(crate) fn delete(&self) {
+        let _existed = if self.entry.has(Connection::EXTERNAL) {
+            CT_LRU_EXTERNAL.remove(&self.key)
+        } else {
+            CT_LRU.remove(&self.key)
+        };
+        if self.is_assured {
+            self.delete_assured();
+        }
+    }
+}
+
+/// Copies the translation of a fragmented datagram, and returns whether it has one.
+#[inline(always)]
+pub(crate) fn fragment(key: &ConnectionKey, to: &mut Connection) -> bool {
+    // SAFETY: as in `super::port`.
+    unsafe { FRAGMENTS.get(key) }.map(|found| copy(to, found)).is_some()
+}
+
+/// Stores the translation of a fragmented datagram, or deletes that of an earlier one with the same ID.
+#[inline(always)]
+pub(crate) fn set_fragment(key: &ConnectionKey, entry: Option<&Connection>) {
+    // Without an entry the later fragments are not translated, and the datagram is lost.
+    let _done = match entry {
+        Some(entry) => FRAGMENTS.insert(key, entry, 0),
+        None => FRAGMENTS.remove(key),
+    };
+}
+
+/// The table's settings.
+#[inline(always)]
+pub(crate) fn conntrack_config() -> Result<&'static ConntrackConfig, DropReason> {
+    CT_CONFIG.get(0).ok_or(DropReason::KernelRefused)
+}
+
+/// The index of the limit that keeps a connection out of `CONNECTIONS`; see `ConntrackConfig::reached_limit`.
+#[inline(always)]
+pub(crate) fn reached_limit(config: &ConntrackConfig, entry: &Connection, half: bool) -> Option<usize> {
+    config.reached_limit(CT_USAGE.get(0)?, entry.class(), half)
+}
+
+/// Counts a packet that a limit has kept out, and returns its drop reason.
+#[inline(always)]
+pub(crate) fn refuse(limit: usize) -> DropReason {
+    count(|usage| &raw mut usage.refused[limit & 1]);
+    DropReason::TableFull
+}
+
+/// Increments a counter of `CT_USAGE`, which all CPUs share.
+#[inline(always)]
+fn count(counter: impl FnOnce(&mut ConntrackUsage) -> *mut u64) {
+    let Some(usage) = CT_USAGE.get_ptr_mut(0) else { return };
+    // SAFETY: an array element is never freed, and the reference only yields a field's address.
+    let counter = counter(unsafe { &mut *usage });
+    // The BPF target has no `AtomicU64::fetch_add`.
+    #[cfg(target_arch = "bpf")]
+    // SAFETY: the pointer is to an aligned word of a map value.
+    unsafe {
+        core::arch::asm!("lock *(u64 *)({} + 0) += {}", in(reg) counter, in(reg) 1_u64);
+    }
+    #[cfg(not(target_arch = "bpf"))]
+    // SAFETY: as above.
+    unsafe { core::sync::atomic::AtomicU64::from_ptr(counter) }
+        .fetch_add(1, core::sync::atomic::Ordering::Relaxed);
+}
+
+/// Which lookups a port's packets need.
+#[inline(always)]
+pub(crate) fn port_tracking(ifindex: u32) -> &'static PortTracking {
+    CT_PORTS.get(PortTracking::slot(ifindex)).unwrap_or(&PortTracking::NONE)
+}
+
+/// Turns on the lookups that a new entry of a port needs.
+#[inline(always)]
+pub(crate) fn track_port(ifindex: u32, entry: &Connection) {
+    if let Some(port) = CT_PORTS.get_ptr_mut(PortTracking::slot(ifindex)) {
+        // SAFETY: an array element is never freed. Each flag is a byte that is only ever set.
+        unsafe { &mut *port }.add(entry);
+    }
+}
+
+/// The time, with the precision of a timer tick.
+#[inline(always)]
+pub(crate) fn seconds() -> Seconds {
+    // SAFETY: the helper takes no arguments and returns a number.
+    Seconds((unsafe { bpf_ktime_get_coarse_ns() } / 1_000_000_000) as u32)
+}
