@@ -82,7 +82,7 @@ impl Maps {
             services: Services::open(dir)?,
             connections: ConnectionTable::open(dir)?,
             routes: open(dir, "ROUTES", Map::LpmTrie)?,
-            groups: Groups::new(open(dir, "GROUPS", Map::HashMap)?),
+            groups: Groups::new(open(dir, "MCAST_GROUPS", Map::HashMap)?),
             known_node: None,
             known_nets: BTreeMap::new(),
             slices: Slices::default(),
