@@ -56,7 +56,9 @@ pub use self::{
     published::{NodePort, PUBLISH_LABEL, PublishError, Published, check_published},
     request::{EndpointRequest, InvalidAddress},
     route::{InvalidRoute, Route, RouteError, RouteGraph},
-    service::{Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceId, ServicePort, vip_mac},
+    service::{
+        Backends, Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceId, ServicePort, vip_mac,
+    },
     snippet::{endpoint_block, network_block, publish_line, routes_line, service_block},
     vteps::Vteps,
 };

@@ -14,6 +14,7 @@ use crate::util::{
 mod api;
 mod egress;
 mod encryption;
+mod firewall;
 mod gossip;
 mod kubernetes;
 mod log;
@@ -25,6 +26,7 @@ mod tests;
 pub use api::ApiSection;
 pub use egress::EgressSection;
 pub use encryption::EncryptionSection;
+pub use firewall::FirewallSection;
 pub use gossip::{GOSSIP_PORT, GossipSection};
 use kubernetes::DownwardApi;
 pub use kubernetes::KubernetesSection;
@@ -54,6 +56,8 @@ pub struct Config {
     pub encryption: EncryptionSection,
     /// `[egress]`
     pub egress: EgressSection,
+    /// `[firewall]`
+    pub firewall: FirewallSection,
     /// `[cluster]`
     pub cluster: ClusterSection,
     /// `[api]`
@@ -176,6 +180,7 @@ impl Config {
             "vxlan",
             "encryption",
             "egress",
+            "firewall",
             "cluster",
             "api",
             "log",
@@ -183,7 +188,8 @@ impl Config {
             "trace",
         ])?;
         let cluster = read_cluster(&root);
-        let node = if cluster.as_ref().is_ok_and(|cluster| cluster.engine == Engine::Kubernetes) {
+        let engine = cluster.as_ref().map_or(Engine::File, |cluster| cluster.engine);
+        let node = if engine == Engine::Kubernetes {
             // The kubelet lowercases the Node name, and the name never changes.
             let node = node::read(&root, &host_name.to_lowercase(), DownwardApi::from_env())?;
             NodeSection { named_by_host: false, ..node }
@@ -197,6 +203,7 @@ impl Config {
             cluster: cluster?,
             api: api::read(&root)?,
             egress: egress::read(&root)?,
+            firewall: firewall::read(&root, engine)?,
             log: log::read(&root)?,
             metrics: metrics::read(&root)?,
             trace: TraceSection { sample: read_sample(&root)? },

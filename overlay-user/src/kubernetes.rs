@@ -10,12 +10,14 @@ mod health_checks;
 mod node;
 mod objects;
 mod pods;
-mod policies;
+mod proxy;
 mod service;
 mod slice;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod view;
+mod warnings;
 mod watch;
 
 use std::{
@@ -83,9 +85,10 @@ impl Kubernetes {
         let view = Mutex::new(View::new(&config.node.name, &config.cluster.kubernetes, own, pods));
         let this = Self(Arc::new(Shared { view, changed: Sender::new(()), pods_file }));
         watch::spawn_all(&this, &server);
-        tokio::spawn(policies::run(this.clone(), server.clone()));
+        tokio::spawn(warnings::run(this.clone(), server.clone()));
         tokio::spawn(announce::run(this.clone(), server));
         tokio::spawn(health_checks::run(this.clone()));
+        tokio::spawn(proxy::run(this.clone(), config.cluster.kubernetes.healthz_port));
         let mut changes = this.changes();
         let synced = async {
             while !this.view().objects.are_synced() {
@@ -106,7 +109,15 @@ impl Kubernetes {
 
     /// The changes since the last call.
     pub fn take_events(&self) -> Vec<Event> {
-        self.view().take_events()
+        let mut view = self.view();
+        let (cidr, events) = (view.pods.saved().cidr.clone(), view.take_events());
+        let has_new_cidr = view.pods.saved().cidr != cidr;
+        drop(view);
+        if has_new_cidr {
+            self.save_pods();
+            self.wake();
+        }
+        events
     }
 
     /// Sets what this node announces to the others.
@@ -131,7 +142,13 @@ impl Kubernetes {
 
     /// The endpoints of this node's pods.
     pub fn pods(&self) -> Vec<EndpointId> {
-        self.view().pods.endpoints().map(|endpoint| endpoint.id()).collect()
+        let pods = &self.view().pods;
+        pods.endpoints().map(|endpoint| endpoint.id()).chain(pods.stranded().keys().cloned()).collect()
+    }
+
+    /// Whether a pod has addresses from a previous pod CIDR.
+    pub fn is_stranded(&self, id: &EndpointId) -> bool {
+        self.view().pods.stranded().contains_key(id)
     }
 
     /// Problems that make pods unreachable.

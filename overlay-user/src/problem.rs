@@ -184,6 +184,9 @@ problem_codes! {
     EgressBlocked, "filtered", Degraded,
         "another firewall on the host drops the containers' egress connections",
         "accept forwarded traffic of the `ov-*` interfaces; `overlay status` prints the rules for Docker's chain";
+    ForwardRules, "forward_rules", Degraded,
+        "the agent cannot update its accept rules in iptables' `FORWARD` chain",
+        "accept forwarded traffic of the `ov-*` interfaces yourself, and set firewall.forward_rules = false";
     PortTaken, "port_taken", Degraded,
         "a published port is in use on this host",
         "stop the other listener, or publish another port";
@@ -264,6 +267,9 @@ problem_codes! {
     HostRoute, "host_route", Degraded,
         "the host's routes to pods or Services cannot be added or deleted",
         "delete the routes that another network plugin left; see `ip route`";
+    PodCidrChanged, "pod_cidr_changed", Degraded,
+        "the Node has another pod CIDR than when some of its pods started, so they have no network",
+        "delete those pods, so that they are created again";
     NetworkPolicy, "network_policy", Note,
         "the cluster has a NetworkPolicy, which is not enforced",
         "do not rely on them for isolation";

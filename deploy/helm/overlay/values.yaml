@@ -6,8 +6,10 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted.
+# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, healthz_port.
 kubernetes: {}
+# Keys of [firewall] in overlay.toml: routed_clients (default false), forward_rules (default true).
+firewall: {}
 # Additional sections of overlay.toml, as text.
 extraConfig: ""
 

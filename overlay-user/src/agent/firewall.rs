@@ -7,6 +7,8 @@ mod forwarding;
 pub(super) mod ports;
 mod rules;
 
+use std::collections::BTreeSet;
+
 pub(super) use self::forwarding::check_forwarding;
 use self::{
     egress::EgressMonitor,
@@ -15,10 +17,10 @@ use self::{
 use super::{endpoints::Bindings, health::Health, reconciler::Findings};
 use crate::{
     api::server::{ApiError, ApiResult},
-    cluster::{Cluster, Network, NodePort, Protocol, Published},
-    config::EgressSection,
+    cluster::{Cluster, Network, NodePort, Published},
+    config::{Config, EgressSection, FirewallSection},
     kernel::{
-        firewall::{self, FirewallError, Rules, Translation},
+        firewall::{self, FirewallError, Interface, Rules, Translation},
         netlink::sysctl,
     },
     problem::ProblemCode,
@@ -28,7 +30,8 @@ use crate::{
 
 /// Manages the table `inet overlay`.
 pub(super) struct Firewall {
-    config: EgressSection,
+    config: FirewallSection,
+    egress_config: EgressSection,
     vxlan_port: u16,
     /// The rules of the last attempt to install the table. `None` before the first.
     applied: Option<Rules>,
@@ -39,9 +42,10 @@ pub(super) struct Firewall {
 }
 
 impl Firewall {
-    pub(super) fn new(config: EgressSection, reserved: ReservedPorts) -> Self {
+    pub(super) fn new(config: &Config, reserved: ReservedPorts) -> Self {
         Self {
-            config,
+            config: config.firewall,
+            egress_config: config.egress.clone(),
             vxlan_port: reserved.vxlan,
             applied: None,
             verified_generation: None,
@@ -91,13 +95,22 @@ impl Firewall {
         if is_unchanged && rules == Rules::default() {
             return false;
         }
+        // `route_localnet` is on only while the table has the rule against martians.
+        set_route_localnet(&rules, false);
         let result = self.install(&rules, is_unchanged);
         if matches!(result, Ok(true)) {
             findings.repaired("filter", "table inet overlay: altered".to_owned());
         }
         let is_installed = result.is_ok();
+        if is_installed {
+            set_route_localnet(&rules, true);
+        }
         health.set(ProblemCode::Firewall, result.err().map(|error| error.to_string()));
-        self.flush_udp_conntrack(&rules.translations);
+        health.set(
+            ProblemCode::ForwardRules,
+            self.sync_forward_rules(&rules).err().map(|error| error.to_string()),
+        );
+        self.flush_udp_conntrack(&rules, state);
         for interface in rules.interfaces.iter().filter(|interface| interface.published && !is_unchanged) {
             if let Err(error) = sysctl::set_arp_announce(&interface.device) {
                 tracing::warn!(%error, "this host may be unable to reach its own published ports");
@@ -124,15 +137,21 @@ impl Firewall {
         Ok(false)
     }
 
+    /// Keeps our rules in iptables' `FORWARD` chain. With the setting off, only removes those of a previous agent.
+    fn sync_forward_rules(&self, rules: &Rules) -> Result<(), FirewallError> {
+        if !self.config.forward_rules {
+            return if self.is_applied() { Ok(()) } else { firewall::sync_forward_rules(&[]) };
+        }
+        let devices: Vec<_> = rules.interfaces.iter().map(|interface| interface.device.as_str()).collect();
+        firewall::sync_forward_rules(&devices)
+    }
+
     /// Deletes the conntrack entries of UDP ports whose target changed, so that existing clients reach the new one.
-    fn flush_udp_conntrack(&self, after: &[Translation]) {
-        let Some(Rules { translations: before, .. }) = &self.applied else { return };
-        let only_in = |these: &[Translation], others: &[Translation]| -> Vec<u16> {
-            let only = these.iter().filter(|port| port.protocol == Protocol::Udp && !others.contains(port));
-            only.map(|port| port.port).collect()
-        };
-        let changed = only_in(before, after).into_iter().chain(only_in(after, before)).collect();
-        if let Err(error) = firewall::flush_udp_conntrack(&changed) {
+    fn flush_udp_conntrack(&self, rules: &Rules, state: &State) {
+        let (Some(applied), Some(underlay)) = (&self.applied, state.underlay()) else { return };
+        let [before, after] = [applied, rules].map(|rules| rules.all_translations().collect::<BTreeSet<_>>());
+        let changed: Vec<Translation> = before.symmetric_difference(&after).map(|port| **port).collect();
+        if let Err(error) = firewall::flush_udp_conntrack(&changed, &underlay.local_ips) {
             tracing::warn!(%error, "cannot flush conntrack; UDP clients of a changed port must be idle for 30 s");
         }
     }
@@ -143,7 +162,7 @@ impl Firewall {
             self.applied.as_ref().filter(|rules| rules.interfaces.iter().any(|interface| interface.egress));
         // `ensure` reports a table that cannot be read.
         let counters = rules.and_then(|rules| firewall::egress_stats(rules).ok()).unwrap_or_default();
-        health.update(ProblemCode::EgressBlocked, self.egress.update(counters));
+        health.update(ProblemCode::EgressBlocked, self.egress.update(counters, self.config.forward_rules));
     }
 
     /// Fails if a network needs a host interface, and that interface or its rules are not in place yet.
@@ -216,5 +235,17 @@ impl Firewall {
             port.translations.iter().all(|one| rules.translations.contains(one))
         });
         (!has_rules).then(|| "this host has no interface in the network yet; see `overlay status`".to_owned())
+    }
+}
+
+/// Turns `route_localnet` on for the interfaces that need it, or off for the others.
+fn set_route_localnet(rules: &Rules, is_on: bool) {
+    let is_needed = |interface: &Interface| rules.loopback_interfaces().any(|other| other == interface);
+    for interface in rules.interfaces.iter().filter(|interface| is_needed(interface) == is_on) {
+        if let Err(error) = sysctl::set_route_localnet(&interface.device, is_on)
+            && is_on
+        {
+            tracing::warn!(%error, "host ports on 127.0.0.1 do not work");
+        }
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn state_with(more: &str) -> State {
         mtu: 1500,
         nics: [].into(),
         lans: Vec::new(),
+        local_ips: [].into(),
         next_hops: [].into(),
         xdp: false,
         anchors: Anchors::default(),

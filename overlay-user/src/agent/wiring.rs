@@ -70,7 +70,8 @@ impl Agent {
         let reconciler = Reconciler::new(Bpf::open(&paths.pin_dir, options)?)?;
         let keys = PrivateKeys::open(&paths.state_dir)?;
         let keys = if capabilities.rotates_keys { keys } else { keys.declared() };
-        let state = State::new(config.node.name.clone(), config.vxlan.port);
+        let state = State::new(config.node.name.clone(), config.vxlan.port)
+            .with_routed_clients(config.firewall.routed_clients);
         let mut state = if capabilities.announces_nodes { state.published() } else { state };
         state.set_keys(keys.public());
         let encryption = Encryption::new(keys, config.encryption);
@@ -79,7 +80,7 @@ impl Agent {
         Ok(Self {
             engine: Arc::new(Offline),
             health: Health::open(&paths.state_dir),
-            firewall: Firewall::new(config.egress.clone(), reserved),
+            firewall: Firewall::new(config, reserved),
             multicast: Multicast::new(underlay.vteps(&state)),
             host_routes: HostRoutes::default(),
             hostname: Hostname::new(config),
@@ -245,6 +246,10 @@ impl Agent {
     }
 
     async fn ensure_firewall(&mut self) {
+        // The previous version's programs are still attached, and may not know the marks of these rules.
+        if self.reconciler.datapath.is_staged() {
+            return;
+        }
         let (bindings, findings) = (self.endpoints.bindings(), &mut self.reconciler.findings);
         if self.firewall.ensure(&mut self.state, bindings, findings, &mut self.health) {
             self.sync().await;

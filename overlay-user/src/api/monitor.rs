@@ -50,22 +50,27 @@ impl Monitor {
             .route("/readyz", get(readyz::<C>))
             .fallback(async || ApiError::not_found("this port serves /metrics, /healthz and /readyz"))
             .with_state(control);
-        let mut open = VecDeque::<JoinHandle<_>>::new();
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-            open.retain(|connection| !connection.is_finished());
-            if open.len() == MAX_CONNECTIONS
-                && let Some(oldest) = open.pop_front()
-            {
-                oldest.abort();
-            }
-            let service = TowerToHyperService::new(router.clone());
-            let connection =
-                http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-            open.push_back(tokio::spawn(timeout(LIFETIME, connection)));
+        serve(listener, router).await;
+    }
+}
+
+/// Serves HTTP on a port that anyone may reach, with a bounded number of connections.
+pub(crate) async fn serve(listener: TcpListener, router: Router) {
+    let mut open = VecDeque::<JoinHandle<_>>::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        open.retain(|connection| !connection.is_finished());
+        if open.len() == MAX_CONNECTIONS
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
         }
+        let service = TowerToHyperService::new(router.clone());
+        let connection =
+            http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
+        open.push_back(tokio::spawn(timeout(LIFETIME, connection)));
     }
 }

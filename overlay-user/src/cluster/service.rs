@@ -4,6 +4,7 @@ mod port;
 mod read;
 
 use std::{
+    collections::BTreeSet,
     fmt,
     net::{IpAddr, SocketAddr},
     ops::Bound::{Excluded, Included},
@@ -114,10 +115,14 @@ pub struct Frontend {
     pub protocol: Protocol,
     /// The VIP and port.
     pub vip: SocketAddr,
-    /// The backends for this node and its containers.
-    pub backends: Vec<SocketAddr>,
-    /// The backends for external clients, if different.
-    pub external_backends: Option<Vec<SocketAddr>>,
+    /// The backends for clients of the VIP itself.
+    pub internal: Backends,
+    /// The backends for external clients of the node port and the external IPs, if different.
+    pub external: Option<Backends>,
+    /// The backends for this node and its pods as clients of those, if external clients have others.
+    pub from_node: Option<Backends>,
+    /// The addresses at which pods reach `from_node` without passing the host, and so keep their source address.
+    pub direct: Vec<SocketAddr>,
     /// Session affinity timeout in seconds; 0 disables affinity.
     pub affinity: u32,
     /// The node port that forwards to this frontend.
@@ -126,7 +131,23 @@ pub struct Frontend {
     pub external_ips: Vec<(IpAddr, Option<IpNet>)>,
 }
 
+/// The backends of a frontend for one kind of client.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backends {
+    /// Those that get new flows, sorted.
+    pub active: Vec<SocketAddr>,
+    /// The other serving backends, which keep their flows.
+    pub draining: BTreeSet<SocketAddr>,
+    /// Whether clients time out instead of being refused, because only the traffic policy leaves `active` empty.
+    pub drops: bool,
+}
+
 impl Service {
+    /// The addresses of its frontends that other services may use too.
+    pub fn shared_ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.frontends.iter().flat_map(|frontend| &frontend.direct).map(SocketAddr::ip)
+    }
+
     /// Validates the service on its own. The error message includes the remedy.
     pub(crate) fn check(&self) -> Result<(), String> {
         match self.vips.as_slice() {

@@ -10,6 +10,9 @@ use crate::util::{
     words::quoted,
 };
 
+/// kube-proxy's default.
+const HEALTHZ_PORT: u16 = 10256;
+
 /// Settings of the `kubernetes` engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubernetesSection {
@@ -23,29 +26,41 @@ pub struct KubernetesSection {
     pub mtu: Option<u16>,
     /// Whether packets between nodes are encrypted.
     pub encrypted: bool,
+    /// The port of kube-proxy's health check, which is served while kube-proxy is absent; `None` to never serve it.
+    pub healthz_port: Option<u16>,
 }
 
 impl Default for KubernetesSection {
     fn default() -> Self {
-        Self { kubeconfig: None, server: None, vni: Vni::FIRST, mtu: None, encrypted: false }
+        Self {
+            kubeconfig: None,
+            server: None,
+            vni: Vni::FIRST,
+            mtu: None,
+            encrypted: false,
+            healthz_port: Some(HEALTHZ_PORT),
+        }
     }
 }
 
 pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentError> {
     let default = KubernetesSection::default();
     let Some(table) = cluster.table("kubernetes")? else { return Ok(default) };
-    table.deny_unknown_keys(&["kubeconfig", "server", "vni", "mtu", "encrypted"])?;
+    table.deny_unknown_keys(&["kubeconfig", "server", "vni", "mtu", "encrypted", "healthz_port"])?;
     let vni = |value: Value<'_>| {
         Vni::new(value.integer(1, Vni::ANCHOR - 1)?)
             .map_err(|error| value.error(&format!("{error}; choose another")))
     };
     let server = |value: Value<'_>| server_url(value.string()?).map_err(|message| value.error(&message));
+    let port =
+        |value: Value<'_>| value.integer(0, u16::MAX.into()).map(|port| (port != 0).then_some(port as u16));
     Ok(KubernetesSection {
         kubeconfig: table.get("kubeconfig").map(|value| value.string().map(PathBuf::from)).transpose()?,
         server: table.get("server").map(server).transpose()?,
         vni: table.get("vni").map_or(Ok(default.vni), vni)?,
         mtu: table.get("mtu").map(|value| crate::cluster::read_mtu(&value, &[])).transpose()?,
         encrypted: table.get("encrypted").map_or(Ok(false), |value| value.boolean())?,
+        healthz_port: table.get("healthz_port").map_or(Ok(default.healthz_port), port)?,
     })
 }
 

@@ -252,6 +252,20 @@ fn valid_keys(before: &str, table: &str) -> BTreeSet<String> {
 }
 
 #[test]
+fn firewall_admits_no_routed_clients_and_edits_iptables_only_under_kubernetes() {
+    for (engine, forward_rules) in [("file", false), ("gossip", false), ("kubernetes", true)] {
+        let text = format!("[node]\nunderlay = \"eth0\"\n[cluster]\nengine = \"{engine}\"\n");
+        let firewall = |text: &str| Config::parse(text, "host").expect("valid").firewall;
+        assert_eq!(firewall(&text), FirewallSection { routed_clients: false, forward_rules });
+        let opposite = format!("{text}[firewall]\nrouted_clients = true\nforward_rules = {}", !forward_rules);
+        assert_eq!(
+            firewall(&opposite),
+            FirewallSection { routed_clients: true, forward_rules: !forward_rules }
+        );
+    }
+}
+
+#[test]
 fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
     let text = manual::section(&manual::page("docs/config.md"), "## overlay.toml");
     let mut expected = BTreeSet::new();
@@ -265,6 +279,7 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
         "cluster.kubernetes",
         "api",
         "egress",
+        "firewall",
         "log",
         "metrics",
         "trace",

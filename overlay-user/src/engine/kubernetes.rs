@@ -92,6 +92,10 @@ impl Engine for KubernetesEngine {
         self.0.pods()
     }
 
+    async fn publishes(&self, id: &EndpointId) -> bool {
+        self.0.is_stranded(id)
+    }
+
     async fn release_endpoint(&self, id: &EndpointId) {
         self.0.delete_endpoint(id);
     }

@@ -1,5 +1,5 @@
-//! The host firewall rules for container egress and published ports. They all live in the nftables table `inet
-//! overlay`.
+//! The host firewall rules for container egress and published ports. They live in the nftables table `inet
+//! overlay`, except for those of `forward_rules`.
 //!
 //! A packet that our rules accept still traverses the administrator's chains, and a drop in any chain is final
 //! (`nf_hook_slow`). So these rules never override the administrator's.
@@ -10,6 +10,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use netlink_packet_netfilter::NetfilterProtoFamily;
 use rustix::io::Errno;
 
 mod attributes;
@@ -18,17 +19,22 @@ mod canonical;
 mod chains;
 mod conntrack;
 mod egress_stats;
+mod forward_rules;
+mod marks;
+mod nat;
 mod rule;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::batch::decode_digest;
 use self::{
-    batch::Contents,
-    chains::{PUBLISHED, chains, dnat},
+    batch::{ChainId, Contents},
+    chains::{PUBLISHED, chains},
+    nat::dnat,
 };
 pub use self::{
     conntrack::flush_udp_conntrack,
     egress_stats::{EgressStats, egress_stats},
+    forward_rules::sync_forward_rules,
 };
 use crate::cluster::{NodePort, Protocol};
 
@@ -60,12 +66,17 @@ pub struct Interface {
     /// Whether host ports are forwarded to the network's services, whose backends see the client IP and reply via this
     /// host.
     pub published: bool,
+    /// Whether external clients reach containers and VIPs at their own addresses. Requires `published`.
+    pub routed_clients: bool,
     /// Whether the containers are pods, which reach all host addresses and whose services may have external backends.
     pub pods: bool,
+    /// Ports that are forwarded straight to a backend on this host if the client is external, so that the backend sees
+    /// the client's address. They take precedence over `Rules::translations`.
+    pub host_backends: Vec<Translation>,
 }
 
 /// A DNAT rule from a host port to a container or service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Translation {
     /// The transport protocol.
     pub protocol: Protocol,
@@ -77,6 +88,13 @@ pub struct Translation {
     pub to: SocketAddr,
     /// The source range that the rule applies to; `None` for all clients.
     pub from: Option<IpNet>,
+}
+
+impl Translation {
+    /// Whether only the host itself can reach the port.
+    fn is_loopback(&self) -> bool {
+        self.address.is_some_and(|address| address.is_loopback())
+    }
 }
 
 /// Identifies the contents of the table.
@@ -104,6 +122,9 @@ pub enum FirewallError {
     /// The process lacks permission.
     #[error("no permission to change nftables; run as root (CAP_NET_ADMIN)")]
     Permission,
+    /// iptables' `FORWARD` chain cannot be changed.
+    #[error("cannot update the accept rules in iptables' FORWARD chain: {0}")]
+    ForwardRules(io::Error),
     /// Any other failure.
     #[error("cannot change the nftables table `inet overlay`: {0}")]
     Failed(io::Error),
@@ -128,6 +149,19 @@ impl Rules {
         self.contents().map(|contents| contents.fingerprint)
     }
 
+    /// The interfaces that a port on a loopback address is forwarded through. They need `route_localnet`.
+    pub fn loopback_interfaces(&self) -> impl Iterator<Item = &Interface> {
+        self.interfaces.iter().filter(|iface| {
+            let mut ports = self.translations.iter().filter(|port| port.is_loopback());
+            ports.any(|port| iface.subnets.iter().any(|subnet| subnet.contains(&port.to.ip())))
+        })
+    }
+
+    /// All DNAT rules.
+    pub fn all_translations(&self) -> impl Iterator<Item = &Translation> {
+        self.interfaces.iter().flat_map(|iface| &iface.host_backends).chain(&self.translations)
+    }
+
     fn contents(&self) -> Option<Contents> {
         let chains = chains(self);
         (!chains.is_empty()).then(|| Contents::new(chains))
@@ -138,11 +172,15 @@ impl Rules {
 ///
 /// Like all functions here, it acts in the calling thread's network namespace.
 pub fn install(rules: &Rules) -> Result<(), FirewallError> {
-    rules.contents().map_or_else(remove, |contents| Ok(contents.install()?))
+    rules.contents().map_or_else(remove_table, |contents| Ok(contents.install()?))
 }
 
-/// Removes the table, if there is one.
+/// Removes the table and our rules in iptables' `FORWARD` chain, if there are any.
 pub fn remove() -> Result<(), FirewallError> {
+    remove_table().and(sync_forward_rules(&[]))
+}
+
+fn remove_table() -> Result<(), FirewallError> {
     none_if_missing(batch::delete()).map(drop)
 }
 
@@ -158,8 +196,17 @@ pub fn generation() -> Result<Option<u32>, FirewallError> {
 
 /// Returns the `ports` whose DNAT rule is already installed.
 pub fn installed_translations(ports: &[Translation]) -> Result<Vec<Translation>, FirewallError> {
-    let present = none_if_missing(batch::has(PUBLISHED, ports.iter().map(dnat)))?.unwrap_or_default();
+    let present =
+        none_if_missing(batch::has(ChainId::own(PUBLISHED), ports.iter().map(dnat)))?.unwrap_or_default();
     Ok(ports.iter().zip(present).filter_map(|(port, is_present)| is_present.then_some(*port)).collect())
+}
+
+/// Whether the host has kube-proxy's rules, in nftables or in iptables-nft.
+pub fn has_kube_proxy_rules() -> bool {
+    [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6].into_iter().any(|family| {
+        let chains = [("kube-proxy", "services"), ("nat", "KUBE-SERVICES")];
+        chains.into_iter().any(|(table, name)| ChainId { family, table, name }.get().is_ok())
+    })
 }
 
 /// Maps a missing table, or missing `nf_tables`, to `None`.

@@ -39,6 +39,12 @@ pub(crate) fn reserve(protocol: Protocol, at: SocketAddr) -> Result<Option<Owned
     }
 }
 
+/// Whether a process listens on a TCP port. The probe does not keep a server with `SO_REUSEADDR` from binding it.
+pub(crate) fn has_listener(port: u16) -> bool {
+    let all: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    all.into_iter().any(|ip| matches!(socket(Protocol::Tcp, (ip, port).into(), true), Err(Errno::ADDRINUSE)))
+}
+
 fn socket(protocol: Protocol, at: SocketAddr, reuses: bool) -> Result<OwnedFd, Errno> {
     let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let (kind, number) = match protocol {
@@ -61,7 +67,7 @@ pub(crate) type Inode = u64;
 /// What occupies a port that cannot be reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
-    /// A listening socket that is reachable from outside; `None` if it is not in the socket tables.
+    /// A listening socket that would lose its clients; `None` if it is not in the socket tables.
     Server(Option<Inode>),
     /// Sockets that accept nothing from outside: loopback listeners and connected sockets.
     Internal,
@@ -93,7 +99,8 @@ impl Sockets {
     pub(crate) fn holder(&self, protocol: Protocol, at: SocketAddr) -> Holder {
         let mut conflicting =
             self.0.iter().filter(|socket| socket.protocol == protocol && conflicts(socket.at, at));
-        let server = conflicting.clone().find(|socket| socket.listening && !socket.at.ip().is_loopback());
+        let is_shadowed = |socket: &Socket| at.ip().is_loopback() || !socket.at.ip().is_loopback();
+        let server = conflicting.clone().find(|socket| socket.listening && is_shadowed(socket));
         match server {
             Some(server) => Holder::Server(Some(server.inode)),
             None if conflicting.next().is_some() => Holder::Internal,

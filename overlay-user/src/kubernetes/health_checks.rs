@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::sleep};
 
 use super::{Kubernetes, objects::Key, view::View};
+use crate::api::monitor;
 
 /// Interval for reconciling the listeners.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ pub(super) async fn run(engine: Kubernetes) {
             match listen(port).await {
                 Ok(listener) => {
                     let router = Router::new().fallback(async move || respond(&engine.view(), &service));
-                    entry.insert(tokio::spawn(axum::serve(listener, router).into_future()));
+                    entry.insert(tokio::spawn(monitor::serve(listener, router)));
                 }
                 // A running kube-proxy holds the port and gives the same response.
                 Err(error) => tracing::debug!(port, %service, %error, "cannot serve health checks"),
@@ -45,7 +46,7 @@ fn ports(view: &View) -> BTreeSet<(u16, Key)> {
 }
 
 /// Listens on both IP families, or only on IPv4 if the host has no IPv6.
-async fn listen(port: u16) -> io::Result<TcpListener> {
+pub(super) async fn listen(port: u16) -> io::Result<TcpListener> {
     let addresses: [SocketAddr; 2] =
         [(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()];
     TcpListener::bind(&addresses[..]).await

@@ -25,6 +25,10 @@ pub(super) const ANNOTATIONS: [&str; 3] = [VTEP, PORT, KEY];
 pub(super) const CONDITION: &str = "NetworkUnavailable";
 pub(super) const REASON: &str = "OverlayIsUp";
 
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The taint by which the cluster autoscaler announces that it will delete a node.
+const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
+
 /// What a node announces to the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announcement {
@@ -54,6 +58,13 @@ pub(super) struct Spec {
     pod_cidr: Option<String>,
     #[serde(rename = "podCIDRs")]
     pod_cidrs: Vec<String>,
+    taints: Option<Vec<Taint>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Taint {
+    key: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -86,15 +97,21 @@ pub(super) struct NodeFacts {
     pub(super) annotations: BTreeMap<&'static str, String>,
     /// The default VTEP address, used if there is no annotation.
     address: Option<IpAddr>,
+    /// Its `InternalIP` addresses.
+    pub(super) internal_ips: Vec<IpAddr>,
     /// Whether we have cleared `CONDITION`.
     pub(super) is_up: bool,
+    /// Empty if it has none.
+    pub(super) zone: String,
+    /// Whether it is being deleted, so that load balancers should drain it.
+    pub(super) is_leaving: bool,
 }
 
 impl Watched for NodeObject {
     const KIND: Kind = Kind::Node;
 
     fn facts(self) -> Facts {
-        let Spec { pod_cidr, pod_cidrs } = self.spec;
+        let Spec { pod_cidr, pod_cidrs, taints } = self.spec;
         let texts = if pod_cidrs.is_empty() { pod_cidr.as_slice() } else { &pod_cidrs };
         let subnets: Vec<IpNet> = texts.iter().filter_map(|text| text.parse().ok()).collect();
         let (status, mut all) =
@@ -109,7 +126,16 @@ impl Watched for NodeObject {
             address: address("InternalIP")
                 .or(address("ExternalIP"))
                 .and_then(|found| unicast(&found.address)),
+            internal_ips: status
+                .addresses
+                .iter()
+                .filter(|found| found.r#type == "InternalIP")
+                .filter_map(|found| unicast(&found.address))
+                .collect(),
             is_up: status.conditions.iter().any(is_ours),
+            zone: self.metadata.labels.and_then(|mut labels| labels.remove(ZONE_LABEL)).unwrap_or_default(),
+            is_leaving: self.metadata.deletion_timestamp.is_some()
+                || taints.iter().flatten().any(|taint| taint.key == TO_BE_DELETED),
         })
     }
 }

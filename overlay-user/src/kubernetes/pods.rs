@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, mem};
 
 use arcstr::ArcStr;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::NETWORK;
@@ -36,6 +37,12 @@ pub(super) struct SavedPods {
     last: u16,
     /// Pod names by number.
     pods: BTreeMap<u16, Option<String>>,
+    /// The pod CIDR that the numbers refer to.
+    #[serde(default)]
+    pub(super) cidr: Vec<IpNet>,
+    /// The names of the pods from previous pod CIDRs. They keep their devices until the runtime deletes them.
+    #[serde(default)]
+    stranded: BTreeMap<EndpointId, Option<String>>,
 }
 
 pub(super) struct Pods {
@@ -61,16 +68,26 @@ impl Pods {
         &self.kept
     }
 
-    /// Sets the node's pod CIDR. The first call adopts the pods of a previous agent; a later change drops all pods.
+    pub(super) fn stranded(&self) -> &BTreeMap<EndpointId, Option<String>> {
+        &self.kept.stranded
+    }
+
+    /// Sets the node's pod CIDR. The first call adopts the pods of a previous agent. A change strands all pods.
     pub(super) fn set_cidr(&mut self, cidr: &PodCidr) {
         if self.block.as_ref() == Some(cidr) {
             return;
         }
         let mut names = mem::take(&mut self.kept.pods);
+        if let Some(previous) = PodCidr::new(&self.kept.cidr).ok().filter(|previous| previous != cidr) {
+            let pods = mem::take(&mut names).into_iter();
+            self.kept.stranded.extend(pods.map(|(number, name)| (id_of(&previous, number), name)));
+        }
         if self.block.is_none() {
-            let attached = cidr.pods().filter(|number| (self.is_attached)(&id_of(cidr, *number)));
+            let is_adopted = |id: &EndpointId| (self.is_attached)(id) && !self.kept.stranded.contains_key(id);
+            let attached = cidr.pods().filter(|number| is_adopted(&id_of(cidr, *number)));
             self.kept.pods = attached.map(|number| (number, names.remove(&number).flatten())).collect();
         }
+        self.kept.cidr = cidr.subnets().to_vec();
         self.block = Some(cidr.clone());
     }
 
@@ -79,6 +96,7 @@ impl Pods {
         self.set_cidr(cidr);
         let fits = |number: &u16| {
             !self.kept.pods.contains_key(number)
+                && !self.kept.stranded.contains_key(&id_of(cidr, *number))
                 && request.ips.iter().all(|ip| cidr.ips(*number).contains(ip))
                 && request.mac.is_none_or(|mac| mac == cidr.mac(*number))
         };
@@ -98,6 +116,7 @@ impl Pods {
     }
 
     pub(super) fn delete(&mut self, id: &EndpointId) {
+        self.kept.stranded.remove(id);
         let Some(cidr) = &self.block else { return };
         if let Some(number) = self.kept.pods.keys().copied().find(|number| cidr.mac(*number) == id.mac()) {
             self.kept.pods.remove(&number);

@@ -1,9 +1,6 @@
-//! Services: selects the backends of each port on this node, following kube-proxy's rules.
+//! Services: their frontends on this node.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
-};
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use kube::api::Object;
@@ -13,7 +10,8 @@ use serde_json::Value;
 use super::{
     node::unicast,
     objects::{Facts, Kind},
-    slice::{Backend, SliceFacts},
+    slice::SliceFacts,
+    topology::{Candidates, Location},
     watch::Watched,
 };
 use crate::cluster::{Frontend, Protocol, Service};
@@ -78,8 +76,8 @@ pub(super) struct ServiceFacts {
 
 impl Watched for ServiceObject {
     const KIND: Kind = Kind::Service;
-    /// A service with this label belongs to another proxy.
-    const LABELS: &str = "!service.kubernetes.io/service-proxy-name";
+    /// kube-proxy ignores a service with either label. The first assigns it to another proxy.
+    const LABELS: &str = "!service.kubernetes.io/service-proxy-name,!service.kubernetes.io/headless";
 
     fn facts(self) -> Facts {
         let spec = self.spec;
@@ -118,66 +116,72 @@ fn external(spec: &Spec, status: &Value) -> Vec<(IpAddr, Option<IpNet>)> {
 }
 
 impl ServiceFacts {
-    /// The service as implemented on `node`, or `None` if it has no VIP.
-    pub(super) fn for_node(&self, node: &str, slices: &[&SliceFacts]) -> Option<Service> {
+    /// The service as implemented on a node, or `None` if it has no VIP.
+    pub(super) fn for_node(&self, node: Location<'_>, slices: &[&SliceFacts]) -> Option<Service> {
         let ports = self.vips.iter().flat_map(|vip| self.ports.iter().map(move |port| (*vip, port)));
         let frontends = ports.filter_map(|(vip, port)| self.frontend(vip, port, node, slices)).collect();
         (!self.vips.is_empty()).then(|| Service { vips: self.vips.clone(), frontends, ..Service::default() })
     }
 
+    /// The internal traffic policy governs only the `ClusterIP`, and the external one only clients outside the cluster.
     fn frontend(
         &self,
         vip: IpAddr,
         service_port: &Port,
-        node: &str,
+        node: Location<'_>,
         slices: &[&SliceFacts],
     ) -> Option<Frontend> {
-        let serving = |is_local: bool| {
-            let is_eligible = |backend: &Backend| {
-                backend.ip.is_ipv4() == vip.is_ipv4() && (!is_local || backend.node == node)
-            };
-            let ready = backends(slices, service_port, |backend| is_eligible(backend) && backend.is_ready);
-            if ready.is_empty() { backends(slices, service_port, is_eligible) } else { ready }
-        };
-        let differs = self.external_is_local != self.internal_is_local;
+        let (protocol, vip) = (service_port.protocol()?, SocketAddr::new(vip, port(service_port.port)?));
+        let candidates = candidates(slices, service_port, vip.ip());
+        let backends = |is_local| candidates.select(node, is_local, protocol);
+        let (node_port, external_ips) = (port(service_port.node_port), self.external_ips(vip.ip(), node));
+        let is_exposed = node_port.is_some() || !external_ips.is_empty();
+        let is_short_circuited = is_exposed && self.external_is_local;
+        // Only the firewall checks source ranges.
+        let unrestricted = external_ips.iter().filter(|(_, range)| range.is_none());
+        let own_ips = node.ips.iter().filter(|ip| ip.is_ipv4() == vip.is_ipv4());
+        let direct = unrestricted
+            .map(|(ip, _)| SocketAddr::new(*ip, vip.port()))
+            .chain(own_ips.filter_map(|ip| Some(SocketAddr::new(*ip, node_port?))));
         Some(Frontend {
-            protocol: service_port.protocol()?,
-            vip: SocketAddr::new(vip, port(service_port.port)?),
-            backends: serving(self.internal_is_local),
-            external_backends: differs.then(|| serving(self.external_is_local)),
+            protocol,
+            vip,
+            internal: backends(self.internal_is_local),
+            external: (is_exposed && self.external_is_local != self.internal_is_local)
+                .then(|| backends(self.external_is_local)),
+            from_node: is_short_circuited.then(|| backends(false)),
+            direct: direct.filter(|_| is_short_circuited).collect(),
             affinity: self.affinity,
-            node_port: port(service_port.node_port),
-            external_ips: self
-                .external
-                .iter()
-                .copied()
-                .filter(|(ip, _)| ip.is_ipv4() == vip.is_ipv4())
-                .collect(),
+            node_port,
+            external_ips,
         })
+    }
+
+    /// The external IPs in the family of `vip`, each with an allowed source range.
+    fn external_ips(&self, vip: IpAddr, node: Location<'_>) -> Vec<(IpAddr, Option<IpNet>)> {
+        let mut all: Vec<_> =
+            self.external.iter().copied().filter(|(ip, _)| ip.is_ipv4() == vip.is_ipv4()).collect();
+        // A node that has the load balancer's address connects from that address.
+        let has_node = |range: IpNet| node.ips.iter().any(|own| range.contains(own));
+        let own = all.iter().filter(|(_, range)| range.is_some_and(has_node));
+        let own: Vec<_> = own.map(|(ip, _)| (*ip, Some(IpNet::from(*ip)))).collect();
+        all.extend(own);
+        all
     }
 }
 
-/// The sorted backends of a service port. A backend may be in two slices while it moves between them.
-fn backends(
-    slices: &[&SliceFacts],
-    service_port: &Port,
-    is_eligible: impl Fn(&Backend) -> bool,
-) -> Vec<SocketAddr> {
-    let mut found = BTreeSet::new();
+/// The endpoints of a service port in the family of `vip`.
+fn candidates<'s>(slices: &[&'s SliceFacts], service_port: &Port, vip: IpAddr) -> Candidates<'s> {
+    let mut found = Vec::new();
     for slice in slices {
         let same = slice
             .ports
             .iter()
             .find(|port| port.name == service_port.name && port.protocol() == service_port.protocol());
         if let Some(target) = same.and_then(|same| port(same.port)) {
-            found.extend(
-                slice
-                    .backends
-                    .iter()
-                    .filter(|backend| is_eligible(backend))
-                    .map(|backend| SocketAddr::new(backend.ip, target)),
-            );
+            let backends = slice.backends.iter().filter(|backend| backend.ip.is_ipv4() == vip.is_ipv4());
+            found.extend(backends.map(|backend| (SocketAddr::new(backend.ip, target), backend)));
         }
     }
-    found.into_iter().collect()
+    Candidates(found)
 }

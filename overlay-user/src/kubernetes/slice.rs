@@ -32,6 +32,20 @@ struct Endpoint {
     node_name: Option<String>,
     /// `v1beta1` names the node here.
     topology: BTreeMap<String, String>,
+    hints: Option<Hints>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Hints {
+    for_zones: Option<Vec<Hint>>,
+    for_nodes: Option<Vec<Hint>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Hint {
+    name: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -57,6 +71,9 @@ pub(super) struct Backend {
     pub(super) node: String,
     /// A backend that is not ready is terminating, and is used only if none is ready.
     pub(super) is_ready: bool,
+    /// The zones and the nodes that should use it.
+    pub(super) for_zones: Vec<String>,
+    pub(super) for_nodes: Vec<String>,
 }
 
 impl Watched for SliceObject {
@@ -82,7 +99,15 @@ impl Endpoint {
         let node = self.node_name.as_ref().or_else(|| self.topology.get("kubernetes.io/hostname"));
         // The API reference defines no meaning for further addresses.
         let ip = unicast(self.addresses.first()?)?;
-        (is_ready || is_draining).then(|| Backend { ip, node: node.cloned().unwrap_or_default(), is_ready })
+        let Hints { for_zones, for_nodes } = self.hints.clone().unwrap_or_default();
+        let names = |hints: Option<Vec<Hint>>| hints.into_iter().flatten().map(|hint| hint.name).collect();
+        (is_ready || is_draining).then(|| Backend {
+            ip,
+            node: node.cloned().unwrap_or_default(),
+            is_ready,
+            for_zones: names(for_zones),
+            for_nodes: names(for_nodes),
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Feeds API server objects to the view and checks the events that it produces.
 
 mod services;
+mod tables;
 
 use ipnet::IpNet;
 use serde_json::{Value, json};
@@ -200,6 +201,41 @@ fn pods_are_recovered_from_existing_devices() {
         expect_cluster(&mut view).endpoints.into_values().map(|one| one.name.unwrap_or_default()).collect();
     assert_eq!(names, ["host-n1", "web", ""]);
     assert_eq!(view.add_endpoint(&EndpointRequest::default()).map(|id| id.mac().octets()[5]), Ok(6));
+}
+
+#[test]
+fn pods_of_a_previous_pod_cidr_are_reported_until_they_are_deleted() {
+    let mut view = view();
+    let request = EndpointRequest { name: Some("web".to_owned()), ..EndpointRequest::default() };
+    let id = view.add_endpoint(&request).expect("an address");
+    let saved = serde_json::to_value(view.pods.saved()).expect("JSON");
+    assert_eq!(view.problems(), []);
+    put::<NodeObject>(&mut view, node(1, &["10.244.7.0/24"]));
+    let saved = serde_json::from_value(saved).expect("a file");
+    let restarted = listed(Pods::new("n1", saved, |_| false), &["10.244.7.0/24"]);
+    for mut view in [view, restarted] {
+        assert!(!expect_cluster(&mut view).endpoints.contains_key(&id));
+        assert!(view.problems()[0].message.ends_with("have no network: web"), "{:?}", view.problems());
+        let events = warnings::warnings(&view);
+        assert!(events[0].reason == "PodCIDRChanged" && events[0].message.contains("web"));
+        view.pods.delete(&id);
+        assert_eq!((view.problems(), warnings::warnings(&view).len()), (vec![], 0));
+    }
+}
+
+#[test]
+fn node_that_is_being_deleted_fails_only_the_health_check() {
+    let mut view = view();
+    let statuses = |view: &View| {
+        [proxy::Check::Health, proxy::Check::Liveness].map(|check| proxy::respond(view, check).0.as_u16())
+    };
+    assert_eq!(statuses(&view), [200, 200]);
+    let mut tainted = node(1, &["10.244.1.0/29"]);
+    tainted["spec"]["taints"] = json!([{ "key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule" }]);
+    put::<NodeObject>(&mut view, tainted);
+    assert_eq!(statuses(&view), [503, 200]);
+    view.own.is_up = false;
+    assert_eq!(statuses(&view), [503, 503]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use super::{
     node::{self, NodeFacts},
     objects::{Key, Kind, Objects},
     pods::Pods,
+    topology::Location,
 };
 use crate::{
     cluster::{
@@ -102,7 +103,16 @@ impl View {
         });
         let announce_error =
             self.announce_error.as_ref().map(|message| Problem::new(ProblemCode::NotAnnounced, message));
-        left_out.into_iter().chain(announce_error).collect()
+        left_out.into_iter().chain(announce_error).chain(self.stranded_pods()).collect()
+    }
+
+    /// The problem, while pods run with addresses from a previous pod CIDR.
+    pub(super) fn stranded_pods(&self) -> Option<Problem> {
+        let stranded = self.pods.stranded();
+        let names = list(stranded.iter().map(|(id, name)| name.clone().unwrap_or_else(|| id.to_string())));
+        let message =
+            format!("the podCIDR of node {} changed, so these pods have no network: {names}", self.name);
+        (!stranded.is_empty()).then(|| Problem::new(ProblemCode::PodCidrChanged, message))
     }
 
     pub(super) fn note(&self) -> Option<Problem> {
@@ -140,10 +150,12 @@ impl View {
     }
 
     fn service(&self, key: &Key) -> (ServiceId, Option<Service>) {
-        let service = self
-            .objects
-            .service(key)
-            .and_then(|facts| facts.for_node(&self.name, &self.objects.slices_of(key)));
+        let own = self.objects.node(&self.name);
+        let (zone, ips) =
+            own.map(|node| (node.zone.as_str(), node.internal_ips.as_slice())).unwrap_or_default();
+        let node = Location { name: &self.name, zone, ips };
+        let service =
+            self.objects.service(key).and_then(|facts| facts.for_node(node, &self.objects.slices_of(key)));
         (ServiceId::namespaced(NETWORK, &key.namespace, &key.name), service)
     }
 

@@ -1,6 +1,9 @@
 //! The events that change the agent's state.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
 use overlay_common::MacAddr;
@@ -75,6 +78,8 @@ pub struct Underlay {
     pub nics: BTreeMap<Ifindex, Framing>,
     /// The subnets of those devices.
     pub lans: Vec<IpNet>,
+    /// The addresses at which the host itself receives, on any device.
+    pub local_ips: BTreeSet<IpAddr>,
     /// The next hop to each routable remote VTEP.
     pub next_hops: BTreeMap<IpAddr, NextHop>,
     /// Whether our XDP program is to run in its driver.

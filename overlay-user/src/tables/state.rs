@@ -67,8 +67,10 @@ pub struct State {
     with_services: BTreeSet<String>,
     /// The networks whose gateway routes to services: those of a routed network, or VIPs outside the pod CIDRs.
     with_routed_services: BTreeSet<String>,
-    /// The networks that published ports forward into.
+    /// The networks that external clients enter.
     published: BTreeSet<String>,
+    /// `firewall.routed_clients`.
+    admits_routed_clients: bool,
     source_error: Option<SourceError>,
     /// This node's keys, the active one first.
     keys: Vec<NodeKey>,
@@ -100,6 +102,7 @@ impl State {
             with_services: BTreeSet::new(),
             with_routed_services: BTreeSet::new(),
             published: BTreeSet::new(),
+            admits_routed_clients: false,
             source_error: None,
             keys: Vec::new(),
             egress_families: EgressFamilies::default(),
@@ -113,6 +116,12 @@ impl State {
     #[must_use]
     pub fn published(self) -> Self {
         Self { naming: Naming::Published, ..self }
+    }
+
+    /// Sets whether external clients may be routed into every network that has host interfaces.
+    #[must_use]
+    pub fn with_routed_clients(self, admits_routed_clients: bool) -> Self {
+        Self { admits_routed_clients, ..self }
     }
 
     /// Applies an event.
@@ -195,11 +204,21 @@ impl State {
             reaching.map(|(one, _)| one.to_owned()).chain(cluster.pod_cidrs.keys().cloned()).collect();
     }
 
-    /// The networks that published ports forward into.
+    /// The networks that external clients enter: through published ports, or routed.
     fn networks_published(&self) -> BTreeSet<String> {
-        let published = self.cluster.iter().flat_map(|cluster| cluster.published.values());
-        let pod_networks = self.cluster.iter().flat_map(|cluster| cluster.pod_cidrs.keys().cloned());
-        published.map(|published| published.service.network().to_owned()).chain(pod_networks).collect()
+        let Some(cluster) = &self.cluster else { return BTreeSet::new() };
+        let published = cluster.published.values().map(|published| published.service.network().to_owned());
+        let routed = cluster.networks.values().filter(|network| {
+            self.admits_routed_clients && (network.host || network.egress) && network.gateway_mac().is_some()
+        });
+        published
+            .chain(cluster.pod_cidrs.keys().chain(routed.map(|network| &network.name)).cloned())
+            .collect()
+    }
+
+    /// Whether external clients enter a network.
+    pub fn is_published(&self, network: &str) -> bool {
+        self.published.contains(network)
     }
 
     /// This node's name in the cluster.

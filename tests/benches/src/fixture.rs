@@ -116,6 +116,7 @@ pub fn tables(text: &str) -> Result<Tables> {
         mtu: 1500,
         nics: BTreeMap::new(),
         lans: Vec::new(),
+        local_ips: [].into(),
         next_hops,
         xdp: false,
         anchors: Anchors::default(),

@@ -23,7 +23,7 @@ mod sentinel;
 use std::{fs, io::Write as _, net::TcpListener, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub use self::{
     addresses::Addresses,
@@ -167,10 +167,15 @@ impl Cluster {
 
     /// Adds a pod to the node with this index; returns its addresses.
     pub fn add_pod(&mut self, node: usize, name: &str) -> Result<Addresses> {
+        self.add_pod_with_ports(node, name, &[])
+    }
+
+    /// Like `add_pod`, with the CNI `portMappings` of its host ports. The bridge ignores them.
+    pub fn add_pod_with_ports(&mut self, node: usize, name: &str, ports: &[Value]) -> Result<Addresses> {
         let netns = Netns::new(&format!("{}-{name}", self.name))?;
         let host = &self.lab.hosts[node];
         let ips = match self.network {
-            PodNetwork::Overlay => cni::add(host, &netns, name)?,
+            PodNetwork::Overlay => cni::add(host, &netns, name, ports)?,
             PodNetwork::Bridge => {
                 let index = self.pods.iter().filter(|pod| pod.node == node).count();
                 bridge::add_pod(&host.netns, node, &netns, index)?

@@ -165,7 +165,7 @@ fn port_conflicts(engine: &Engine, web: impl Fn(&str, &str) -> Result<String>) -
     server.wait()?;
     result?;
     engine.docker(&["rm", "--force", "second"])?;
-    refused(web("second", "127.0.0.1:8081:80"), &["not reachable through 127.0.0.1", "another address"])?;
+    refused(web("second", "[::1]:8081:80"), &["not reachable through ::1", "another address"])?;
     engine.docker(&["rm", "--force", "second"])?;
     web("second", "8081:80").map(drop).context("control")
 }

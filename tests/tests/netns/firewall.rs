@@ -1,8 +1,10 @@
 //! The nftables table `inet overlay`, tested with real connections between containers, a host and the outside.
 
+mod coexistence;
+
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     thread,
     time::Duration,
 };
@@ -116,13 +118,15 @@ fn serve(netns: &Netns, port: u16) {
 
 /// Connects over both families. Returns each reply, or `None` where the connection failed.
 fn query(from: &Netns, to: [IpAddr; 2], port: u16) -> [Option<String>; 2] {
-    to.map(|to| {
-        let to = SocketAddr::new(to, port);
-        let mut stream = from.enter(|| TcpStream::connect_timeout(&to, LIMIT)).expect("inside").ok()?;
-        let mut reply = String::new();
-        stream.read_to_string(&mut reply).ok()?;
-        Some(reply)
-    })
+    to.map(|to| query_one(from, to, port))
+}
+
+fn query_one(from: &Netns, to: IpAddr, port: u16) -> Option<String> {
+    let to = SocketAddr::new(to, port);
+    let mut stream = from.enter(|| TcpStream::connect_timeout(&to, LIMIT)).expect("inside").ok()?;
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).ok()?;
+    Some(reply)
 }
 
 /// The replies of server `name` to clients with these addresses.
@@ -357,31 +361,4 @@ fn connections_dropped_by_another_chain_count_as_started_but_not_forwarded() {
     site.nft("delete table inet admin; add table inet admin; add chain inet admin f { type filter hook forward priority 0; policy drop; }");
     assert_eq!(query(site.peer(BLUE), at_outside, PORT), NO_REPLY);
     assert!(count().iter().all(|(begun, left)| *begun > 0 && *left == 0), "{:?}", count());
-}
-
-#[test]
-fn existing_udp_flow_reaches_a_newly_published_port() {
-    let site = Site::new("fwflows");
-    let identity_server = IdentityServer::serve(site.peer(BLUE), "blue").expect("a server");
-    let client = site.peer(OUTSIDE).enter(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)));
-    let client = client.expect("inside").expect("bound");
-    client.set_read_timeout(Some(LIMIT)).expect("set");
-    let gets_reply = || {
-        client.send_to(b"?", (addresses(OUTSIDE, HOST)[0], IDENTITY_PORT)).expect("sent");
-        client.recv(&mut [0; 64]).is_ok()
-    };
-    let interface_rules = vec![network_rules(BLUE, true, None)];
-    site.install(&Rules { interfaces: interface_rules.clone(), translations: vec![] });
-    assert!(!gets_reply(), "the port is not published");
-    let to = SocketAddr::new(addresses(BLUE, PEER)[0], IDENTITY_PORT);
-    let port = Translation { protocol: Protocol::Udp, address: None, from: None, port: IDENTITY_PORT, to };
-    site.install(&Rules { interfaces: interface_rules, translations: vec![port] });
-    assert!(!gets_reply(), "control: conntrack has the old flow");
-    let forget =
-        |port: u16| site.host.enter(|| firewall::flush_udp_conntrack(&[port].into())).expect("inside");
-    forget(IDENTITY_PORT + 1).expect("no flows to delete");
-    assert!(!gets_reply(), "only the flows of another port were deleted");
-    forget(IDENTITY_PORT).expect("forgotten");
-    wait_for("the flow to be translated", Duration::from_secs(5), gets_reply);
-    drop(identity_server);
 }

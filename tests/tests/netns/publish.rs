@@ -6,6 +6,7 @@ pub(crate) mod site;
 
 use std::{
     collections::BTreeSet,
+    fs,
     io::ErrorKind,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
@@ -81,6 +82,32 @@ fn only_published_ports_are_reachable() {
     let c = &container(&site.lab, "c").netns;
     for to in node(3) {
         assert!(!c.ping(to), "the host at {to}");
+    }
+}
+
+#[test]
+fn routed_clients_reach_containers_and_vips_with_the_setting() {
+    let mut site = Site::new("pubrouted", "host = true\n", &["c"]);
+    query_tcp(&site.outside, CLIENT[0], (addresses(3)[0], TARGET)).expect_err("off by default");
+    // The network must not depend on a published port for the return path.
+    site.lab.cluster.services[0].publish.clear();
+    site.lab.write_cluster().expect("cluster.toml");
+    for host in &mut site.lab.hosts {
+        let config = fs::read_to_string(host.config()).expect("read");
+        fs::write(host.config(), format!("{config}[firewall]\nrouted_clients = true\n")).expect("written");
+        host.stop_agent().expect("stopped");
+        host.start_agent().expect("started");
+    }
+    for (family, client) in CLIENT.into_iter().enumerate() {
+        for to in [addresses(3)[family], addresses(100)[family]] {
+            let send_query = || query_tcp(&site.outside, client, (to, TARGET));
+            wait_for(&format!("a reply from {to}"), CONVERGE_TIMEOUT, || send_query().is_ok());
+            assert_eq!(send_query().expect("a reply"), format!("c {client}"));
+            assert_eq!(
+                query_udp(&site.outside, client, (to, TARGET), 4).expect("a reply"),
+                format!("c {client}")
+            );
+        }
     }
 }
 

@@ -15,6 +15,13 @@ engine = "kubernetes"
 {{ $key }} = {{ toJson $value }}
 {{- end }}
 {{- end }}
+{{- with .Values.firewall }}
+
+[firewall]
+{{- range $key, $value := . }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
 
 [metrics]
 listen = "{{ .Values.metrics.address }}:{{ .Values.metrics.port }}"

@@ -22,7 +22,7 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
-  # To warn that a policy is not enforced.
+  # To warn that a policy is not enforced, or that the podCIDR has changed.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]

@@ -51,7 +51,7 @@ fn family_problem(enabled: EgressFamilies, state: &State) -> Option<Problem> {
     let cluster = state.cluster()?;
     let needing = |is_v4: bool| {
         cluster.networks.values().filter(move |network: &&Network| {
-            (network.egress || cluster.is_published(&network.name))
+            (network.egress || state.is_published(&network.name))
                 && network.gateways.iter().any(|ip| ip.is_ipv4() == is_v4)
         })
     };

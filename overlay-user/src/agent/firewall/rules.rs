@@ -1,12 +1,14 @@
 //! Computes the desired nftables rules.
 
+use std::net::SocketAddr;
+
 use super::{
     Firewall,
     ports::{Destination, HostPort, endpoint_ports, service_ports},
 };
 use crate::{
     agent::endpoints::{Binding, Bindings},
-    cluster::{Cluster, EndpointId, NodePort, Protocol},
+    cluster::{Cluster, EndpointId, Frontend, NodePort, Protocol},
     kernel::firewall::{Interface, Rules, Translation},
     tables::state::State,
 };
@@ -23,11 +25,13 @@ impl Firewall {
                 device: binding.ifname.clone(),
                 subnets: network.subnets.clone(),
                 egress: network.egress,
-                allowed: self.config.allow.clone(),
-                blocked_port: (!self.config.allow.contains(&vxlan)).then_some(vxlan.port),
+                allowed: self.egress_config.allow.clone(),
+                blocked_port: (!self.egress_config.allow.contains(&vxlan)).then_some(vxlan.port),
                 host: is_open.then(|| endpoint.ips.clone()),
-                published: cluster.is_published(id.network()),
+                published: state.is_published(id.network()),
+                routed_clients: self.config.routed_clients && state.is_published(id.network()),
                 pods: cluster.pod_cidrs.contains_key(id.network()),
+                host_backends: host_backends(cluster, state),
             })
         };
         // Without an interface in the network, the host would route packets for its VIPs out of another device.
@@ -40,21 +44,35 @@ impl Firewall {
         let mut translations: Vec<_> = forwarded.flat_map(|port| port.translations).collect();
         let interfaces: Vec<_> = bindings.of_host().filter_map(interface).collect();
         if interfaces.iter().any(|interface| interface.pods) {
-            translations.extend(frontend_translations(cluster));
+            translations.extend(
+                frontends(cluster).flat_map(|frontend| frontend_translations(frontend, frontend.vip)),
+            );
         }
         Rules { interfaces, translations }
     }
 }
 
-/// DNAT for the node ports and external IPs of Kubernetes Services. No socket reserves these ports, because the API
+fn frontends(cluster: &Cluster) -> impl Iterator<Item = &Frontend> {
+    cluster.services.values().flat_map(|service| &service.frontends)
+}
+
+/// DNAT for the node port and external IPs of a Kubernetes Service. No socket reserves these ports, because the API
 /// server allocates them.
-fn frontend_translations(cluster: &Cluster) -> impl Iterator<Item = Translation> {
-    cluster.services.values().flat_map(|service| &service.frontends).flat_map(|frontend| {
-        let (protocol, to) = (frontend.protocol, frontend.vip);
-        let node_port =
-            frontend.node_port.map(|port| Translation { protocol, address: None, port, to, from: None });
-        let external =
-            move |&(ip, from)| Translation { protocol, address: Some(ip), port: to.port(), to, from };
-        node_port.into_iter().chain(frontend.external_ips.iter().map(external))
-    })
+fn frontend_translations(frontend: &Frontend, to: SocketAddr) -> impl Iterator<Item = Translation> {
+    let (protocol, port) = (frontend.protocol, frontend.vip.port());
+    let node_port =
+        frontend.node_port.map(|port| Translation { protocol, address: None, port, to, from: None });
+    let external = move |&(ip, from)| Translation { protocol, address: Some(ip), port, to, from };
+    node_port.into_iter().chain(frontend.external_ips.iter().map(external))
+}
+
+/// DNAT to a `hostNetwork` backend that gets all external clients of this node under `externalTrafficPolicy: Local`. The
+/// programs would have to replace the client's address to return the flow to the host.
+fn host_backends(cluster: &Cluster, state: &State) -> Vec<Translation> {
+    let Some(underlay) = state.underlay() else { return Vec::new() };
+    let direct = frontends(cluster).filter(|frontend| frontend.from_node.is_some()).filter_map(|frontend| {
+        let [only] = frontend.external.as_ref().unwrap_or(&frontend.internal).active[..] else { return None };
+        underlay.local_ips.contains(&only.ip()).then(|| frontend_translations(frontend, only))
+    });
+    direct.flatten().collect()
 }

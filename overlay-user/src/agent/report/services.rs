@@ -69,10 +69,10 @@ fn info(
 
 /// The ports of a service's frontends, each with the port of its first backend.
 fn frontend_ports(service: &Service) -> BTreeSet<ServicePort> {
-    let port = |Frontend { protocol, vip: at, backends: targets, .. }: &Frontend| ServicePort {
+    let port = |Frontend { protocol, vip: at, internal, .. }: &Frontend| ServicePort {
         protocol: *protocol,
         port: at.port(),
-        target: targets.first().unwrap_or(at).port(),
+        target: internal.active.first().unwrap_or(at).port(),
     };
     service.frontends.iter().map(port).collect()
 }
@@ -86,8 +86,9 @@ fn frontend_backends(
 ) -> Vec<BackendInfo> {
     let Some(network) = cluster.networks.get(id.network()) else { return Vec::new() };
     let mut pairs = BTreeSet::new();
-    for Frontend { vip: at, backends: targets, external_backends: external, .. } in &service.frontends {
-        pairs.extend(targets.iter().chain(external.iter().flatten()).map(|backend| (at.ip(), backend.ip())));
+    for Frontend { vip, internal, external, from_node, .. } in &service.frontends {
+        let active = [internal].into_iter().chain(external).chain(from_node).flat_map(|set| &set.active);
+        pairs.extend(active.map(|backend| (vip.ip(), backend.ip())));
     }
     let info = |(vip, ip): (IpAddr, IpAddr)| {
         let local = network.subnet_of(ip).map(|_| cluster.endpoint_at(id.network(), ip));

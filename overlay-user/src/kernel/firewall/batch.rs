@@ -20,7 +20,8 @@ use rustix::io::Errno;
 use super::{Fingerprint, attributes::Attributes, canonical, chains::Chain, rule::Rule};
 use crate::kernel::netlink::generic;
 
-/// The name of the table.
+/// The family and name of the table.
+const FAMILY: NetfilterProtoFamily = NetfilterProtoFamily::Inet;
 const TABLE: &str = "overlay";
 /// The subsystem that a batch addresses (`NFNL_SUBSYS_NFTABLES`).
 const NF_TABLES: u16 = 10;
@@ -37,6 +38,50 @@ const GENERATION: u16 = 1;
 /// The digest length in bytes, enough to detect a change.
 const DIGEST: usize = 8;
 
+/// Names a chain in any table.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ChainId {
+    pub(super) family: NetfilterProtoFamily,
+    pub(super) table: &'static str,
+    pub(super) name: &'static str,
+}
+
+impl ChainId {
+    /// A chain of our table.
+    pub(super) const fn own(name: &'static str) -> Self {
+        Self { family: FAMILY, table: TABLE, name }
+    }
+
+    /// The chain's attributes. Fails with `ENOENT` if it does not exist.
+    pub(super) fn get(self) -> io::Result<Attributes> {
+        let attributes =
+            vec![ChainAttribute::Table(self.table.to_owned()), ChainAttribute::Name(self.name.to_owned())];
+        let mut replies = query(self.family, NfTablesMessage::GetChain(ChainMessage { attributes }), 0)?;
+        replies.pop().ok_or_else(|| Errno::NOENT.into())
+    }
+
+    /// The chain's rules, in order.
+    pub(super) fn rules(self) -> io::Result<Vec<Attributes>> {
+        let attributes = self.rule_attributes();
+        query(self.family, NfTablesMessage::GetRule(RuleMessage { attributes }), NLM_F_DUMP)
+    }
+
+    /// The attributes by which a rule refers to the chain.
+    pub(super) fn rule_attributes(self) -> Vec<RuleAttribute> {
+        vec![RuleAttribute::Table(self.table.to_owned()), RuleAttribute::Chain(self.name.to_owned())]
+    }
+
+    /// The message that appends a rule.
+    pub(super) fn new_rule(self, rule: Rule) -> NfTablesMessage {
+        let mut attributes = self.rule_attributes();
+        attributes.extend([
+            RuleAttribute::Expressions(rule.expressions.into_iter().map(Into::into).collect()),
+            RuleAttribute::UserData(comment(rule.comment)),
+        ]);
+        NfTablesMessage::NewRule(RuleMessage { attributes })
+    }
+}
+
 /// The table's contents, ready to be sent.
 #[derive(Debug)]
 pub(super) struct Contents {
@@ -49,7 +94,8 @@ impl Contents {
         // Chains come before all rules, because rules jump to chains.
         let mut messages: Vec<_> = chains.iter().map(chain).collect();
         let of_chain = |Chain { name, rules, .. }| rules.into_iter().map(move |rule| (name, rule));
-        let rules = chains.into_iter().flat_map(of_chain).map(|(chain, rule)| new_rule(chain, rule));
+        let rules =
+            chains.into_iter().flat_map(of_chain).map(|(chain, rule)| ChainId::own(chain).new_rule(rule));
         let chains = messages.len();
         messages.extend(rules);
         let sent: Vec<Attributes> = messages.iter().map(attributes).collect();
@@ -63,20 +109,21 @@ impl Contents {
         let table = vec![name(), TableAttribute::UserData(comment(TABLE_COMMENT))];
         // Create the table first, so that deleting it cannot fail.
         let begin = [new_table(vec![name()]), delete_table(), new_table(table)];
-        send(begin.into_iter().chain(self.messages))
+        send(FAMILY, begin.into_iter().chain(self.messages))
     }
 }
 
 /// Deletes the table.
 pub(super) fn delete() -> io::Result<()> {
-    send([delete_table()])
+    send(FAMILY, [delete_table()])
 }
 
 /// The fingerprint of the installed table.
 pub(super) fn read() -> io::Result<Fingerprint> {
-    let table = query(NfTablesMessage::GetTable(TableMessage { attributes: vec![name()] }), 0)?;
+    let table = query(FAMILY, NfTablesMessage::GetTable(TableMessage { attributes: vec![name()] }), 0)?;
     // The kernel lists the chains of all tables.
-    let mut chains = query(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }), NLM_F_DUMP)?;
+    let mut chains =
+        query(FAMILY, NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }), NLM_F_DUMP)?;
     let own = [TABLE.as_bytes(), &[0]].concat();
     chains.retain(|chain| chain.get(CHAIN_TABLE) == Some(&own));
     let rules = rules()?;
@@ -87,29 +134,21 @@ pub(super) fn read() -> io::Result<Fingerprint> {
 
 /// The ruleset generation (`nft_net->base_seq`).
 pub(super) fn generation() -> io::Result<u32> {
-    let reply = query(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }), 0)?;
+    let reply = query(FAMILY, NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }), 0)?;
     let number = reply.iter().find_map(|reply| reply.get(GENERATION)?.try_into().ok());
     number.map(u32::from_be_bytes).ok_or_else(|| Errno::PROTO.into())
 }
 
 /// The installed rules.
 fn rules() -> io::Result<Vec<Attributes>> {
-    rules_of(vec![RuleAttribute::Table(TABLE.to_owned())])
-}
-
-/// The rules of a chain.
-pub(super) fn rules_in(chain: &str) -> io::Result<Vec<Attributes>> {
-    rules_of(vec![RuleAttribute::Table(TABLE.to_owned()), RuleAttribute::Chain(chain.to_owned())])
-}
-
-fn rules_of(attributes: Vec<RuleAttribute>) -> io::Result<Vec<Attributes>> {
-    query(NfTablesMessage::GetRule(RuleMessage { attributes }), NLM_F_DUMP)
+    let attributes = vec![RuleAttribute::Table(TABLE.to_owned())];
+    query(FAMILY, NfTablesMessage::GetRule(RuleMessage { attributes }), NLM_F_DUMP)
 }
 
 /// For each rule, whether the installed chain contains it.
-pub(super) fn has(chain: &str, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
+pub(super) fn has(chain: ChainId, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
     let installed: BTreeSet<Vec<u8>> = rules()?.iter().map(canonical::of_rule).collect();
-    let canonical = |rule| canonical::of_rule(&attributes(&new_rule(chain, rule)));
+    let canonical = |rule| canonical::of_rule(&attributes(&chain.new_rule(rule)));
     Ok(desired.map(|rule| installed.contains(&canonical(rule))).collect())
 }
 
@@ -156,18 +195,6 @@ fn chain(chain: &Chain) -> NfTablesMessage {
     NfTablesMessage::NewChain(ChainMessage { attributes })
 }
 
-fn new_rule(chain: &str, rule: Rule) -> NfTablesMessage {
-    let expressions = rule.expressions.into_iter().map(Into::into).collect();
-    NfTablesMessage::NewRule(RuleMessage {
-        attributes: vec![
-            RuleAttribute::Table(TABLE.to_owned()),
-            RuleAttribute::Chain(chain.to_owned()),
-            RuleAttribute::Expressions(expressions),
-            RuleAttribute::UserData(comment(rule.comment)),
-        ],
-    })
-}
-
 /// Encodes a comment as `nft` does: type, length and NUL-terminated text (`NFTNL_UDATA_RULE_COMMENT`,
 /// `NFTNL_UDATA_TABLE_COMMENT`).
 fn comment(text: &str) -> Vec<u8> {
@@ -181,14 +208,19 @@ pub(super) fn text(comment: &[u8]) -> Option<&str> {
 }
 
 /// A message's attributes, as the kernel would report them.
-fn attributes(message: &NfTablesMessage) -> Attributes {
+pub(super) fn attributes(message: &NfTablesMessage) -> Attributes {
     let mut bytes = vec![0; message.buffer_len()];
     message.emit(&mut bytes);
     Attributes::read(&bytes).unwrap_or_default()
 }
 
-fn packet(inner: impl Into<NetfilterMessageInner>, resource: u16, flags: u16) -> Vec<u8> {
-    let header = NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, resource);
+fn packet(
+    family: NetfilterProtoFamily,
+    inner: impl Into<NetfilterMessageInner>,
+    resource: u16,
+    flags: u16,
+) -> Vec<u8> {
+    let header = NetfilterHeader::new(family, 0, resource);
     let mut message = NetlinkMessage::from(NetfilterMessage::new(header, inner));
     message.header.flags = NLM_F_REQUEST | flags;
     message.finalize();
@@ -199,23 +231,26 @@ fn packet(inner: impl Into<NetfilterMessageInner>, resource: u16, flags: u16) ->
 
 /// Builds one batch. The kernel reports errors first, in order, and then acknowledges the last message, the only one
 /// that requests it (`nfnl_err_deliver`).
-fn batch(messages: impl IntoIterator<Item = NfTablesMessage>) -> Vec<u8> {
+fn batch(family: NetfilterProtoFamily, messages: impl IntoIterator<Item = NfTablesMessage>) -> Vec<u8> {
     let mut messages = messages.into_iter().peekable();
-    let mut batch = packet(ControlMessage::BatchBegin, NF_TABLES, 0);
+    let mut batch = packet(family, ControlMessage::BatchBegin, NF_TABLES, 0);
     while let Some(message) = messages.next() {
         let ack = if messages.peek().is_none() { NLM_F_ACK } else { 0 };
-        batch.extend(packet(message, 0, NLM_F_CREATE | NLM_F_APPEND | ack));
+        batch.extend(packet(family, message, 0, NLM_F_CREATE | NLM_F_APPEND | ack));
     }
-    batch.extend(packet(ControlMessage::BatchEnd, NF_TABLES, 0));
+    batch.extend(packet(family, ControlMessage::BatchEnd, NF_TABLES, 0));
     batch
 }
 
-fn send(messages: impl IntoIterator<Item = NfTablesMessage>) -> io::Result<()> {
-    generic::exchange::<Attributes>(NETLINK_NETFILTER, &batch(messages)).map(drop)
+pub(super) fn send(
+    family: NetfilterProtoFamily,
+    messages: impl IntoIterator<Item = NfTablesMessage>,
+) -> io::Result<()> {
+    generic::exchange::<Attributes>(NETLINK_NETFILTER, &batch(family, messages)).map(drop)
 }
 
-fn query(message: NfTablesMessage, flags: u16) -> io::Result<Vec<Attributes>> {
-    generic::exchange(NETLINK_NETFILTER, &packet(message, 0, NLM_F_ACK | flags))
+fn query(family: NetfilterProtoFamily, message: NfTablesMessage, flags: u16) -> io::Result<Vec<Attributes>> {
+    generic::exchange(NETLINK_NETFILTER, &packet(family, message, 0, NLM_F_ACK | flags))
 }
 
 #[cfg(test)]
@@ -243,7 +278,7 @@ mod tests {
             (NF_TABLES << 8 | 2, change | NLM_F_ACK),
             (0x11, NLM_F_REQUEST),
         ];
-        assert_eq!(headers(&batch([new_table(vec![name()]), delete_table()])), expected);
+        assert_eq!(headers(&batch(FAMILY, [new_table(vec![name()]), delete_table()])), expected);
     }
 
     #[test]

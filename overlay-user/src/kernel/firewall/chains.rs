@@ -2,14 +2,13 @@
 //!
 //! Most of a host's packets belong to an established connection or use none of our devices. They match few rules.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::IpNet;
 use netlink_packet_netfilter::nftables::InetHookNumber;
-use overlay_common::mark;
 
 use super::{
-    Interface, Rules, Translation, egress_stats,
+    Interface, Rules, egress_stats,
+    marks::marks,
+    nat::{self, LOOPBACK},
     rule::{End, Rule, State},
 };
 use crate::cluster::Protocol;
@@ -22,9 +21,17 @@ pub(super) const POSTROUTING: &str = "postrouting";
 /// The chain with the DNAT rules of published ports.
 pub(super) const PUBLISHED: &str = "published";
 /// The comment of the rules for service backends that are not pods.
-const EXTERNAL_BACKEND: &str = "a task outside";
-/// The IPv4 loopback range.
-const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
+pub(super) const EXTERNAL_BACKEND: &str = "a backend that is not a pod";
+
+/// Just after `dstnat`, where kube-proxy, portmap and Docker translate. The first chain that translates a connection
+/// wins, and the order of chains with equal priority depends on which was created last.
+const DNAT_PRIORITY: i32 = -90;
+/// Just before `filter`, so that the drops of other filter chains can be detected (`egress_stats`).
+const FORWARD_PRIORITY: i32 = -1;
+/// `srcnat`.
+const SNAT_PRIORITY: i32 = 100;
+/// After `srcnat`, so that the rules see the final source address.
+const MARK_PRIORITY: i32 = 110;
 
 /// The netfilter hook of a base chain.
 #[derive(Clone, Copy, Debug)]
@@ -44,60 +51,35 @@ pub(super) struct Chain {
 }
 
 /// The chains that the rules need. Without a NAT chain, netfilter does no NAT.
-pub(super) fn chains(Rules { interfaces, translations }: &Rules) -> Vec<Chain> {
-    // The priorities are those that `nft` calls dstnat, filter and srcnat. Our forward chain runs just before the other
-    // filter chains, so that their drops can be detected (`egress_stats`).
+pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
+    use InetHookNumber::{Forward, LocalIn, LocalOut, PostRouting, PreRouting};
+
+    let Rules { interfaces, translations } = rules;
     let base = |kind, hook, priority| Some(Base { kind, hook, priority });
     let chain = |name, base, rules| Chain { name, base, rules };
+    let unless_empty = |chain: Chain| (!chain.rules.is_empty(), chain);
     let (ports, devices) = (!translations.is_empty(), !interfaces.is_empty());
-    let (postrouting_rules, marks) = (postrouting(interfaces, ports), marks(interfaces));
-    let dnat_dispatch = dnat_dispatch(interfaces, translations);
     let chains = [
-        (ports, chain("prerouting", base("nat", InetHookNumber::PreRouting, -100), dnat_dispatch.clone())),
-        (ports, chain("output", base("nat", InetHookNumber::LocalOut, -100), output(dnat_dispatch))),
-        (devices, chain("input", base("filter", InetHookNumber::LocalIn, 0), input(interfaces))),
-        (devices, chain(FORWARD, base("filter", InetHookNumber::Forward, -1), forward(interfaces))),
-        (!marks.is_empty(), chain("marks", base("filter", InetHookNumber::PostRouting, 0), marks)),
-        (
-            !postrouting_rules.is_empty(),
-            chain(POSTROUTING, base("nat", InetHookNumber::PostRouting, 100), postrouting_rules),
-        ),
+        (ports, chain("prerouting", base("nat", PreRouting, DNAT_PRIORITY), nat::prerouting(rules))),
+        (ports, chain("output", base("nat", LocalOut, DNAT_PRIORITY), nat::output(rules))),
+        (devices, chain("input", base("filter", LocalIn, 0), input(rules))),
+        unless_empty(chain("hairpin", base("nat", LocalIn, SNAT_PRIORITY), nat::hairpin(interfaces))),
+        (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(interfaces))),
+        unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), marks(interfaces))),
+        unless_empty(chain(POSTROUTING, base("nat", PostRouting, SNAT_PRIORITY), nat::postrouting(rules))),
         (devices, chain(INWARD, None, inward(interfaces))),
-        (ports, chain(PUBLISHED, None, translations.iter().map(dnat).collect())),
+        (ports, chain(PUBLISHED, None, nat::published(translations))),
     ];
     chains.into_iter().filter_map(|(is_needed, chain)| is_needed.then_some(chain)).collect()
 }
 
-/// Translates packets to the host's published ports.
-fn dnat_dispatch(interfaces: &[Interface], translations: &[Translation]) -> Vec<Rule> {
-    // A load balancer sends to a service's external IP, which is not a local address.
-    let has_pods = interfaces.iter().any(|iface| iface.pods);
-    let external = translations.iter().filter(|port| has_pods && port.address.is_some()).map(dnat);
-    external.chain([Rule::new("to this host").daddr_local().go_to(PUBLISHED)]).collect()
-}
-
-/// Handles locally generated packets. A loopback source cannot be routed to a container (`__mkroute_output`), so
-/// loopback is exempt and its listeners stay reachable.
-fn output(dnat_dispatch: Vec<Rule>) -> Vec<Rule> {
-    let loopback = Rule::new("loopback");
-    let own = [
-        loopback.clone().in_subnet(End::Destination, IpNet::V4(LOOPBACK)).accept(),
-        loopback.daddr(IpAddr::V6(Ipv6Addr::LOCALHOST)).accept(),
-    ];
-    own.into_iter().chain(dnat_dispatch).collect()
-}
-
-/// The DNAT rule of a published port.
-pub(super) fn dnat(port: &Translation) -> Rule {
-    let rule = Rule::new("published").port(port.protocol, port.port);
-    // The `nat` expression ignores packets of the other family (`nft_nat_inet_eval`).
-    let rule = if let Some(address) = port.address { rule.daddr(address) } else { rule };
-    let rule = if let Some(clients) = port.from { rule.in_subnet(End::Source, clients) } else { rule };
-    rule.translate_to(port.to)
-}
-
 /// Filters traffic to the host itself.
-fn input(interfaces: &[Interface]) -> Vec<Rule> {
+fn input(rules: &Rules) -> Vec<Rule> {
+    let interfaces = &rules.interfaces;
+    // `route_localnet` would otherwise expose the host's loopback listeners to containers.
+    let martians = rules.loopback_interfaces().map(|iface| {
+        Rule::new("martian").iifname(&iface.device).in_subnet(End::Destination, LOOPBACK).drop_counted()
+    });
     let hosts = interfaces.iter().flat_map(|iface| {
         let addresses = iface.host.iter().flatten();
         addresses.map(|ip| Rule::new("the host in the network").iifname(&iface.device).daddr(*ip).accept())
@@ -113,7 +95,7 @@ fn input(interfaces: &[Interface]) -> Vec<Rule> {
         let rule = Rule::new("the host elsewhere").iifname(&iface.device);
         if iface.pods { rule.accept() } else { rule.drop_counted() }
     });
-    first.into_iter().chain(hosts).chain(allowed).chain(others).collect()
+    first.into_iter().chain(martians).chain(hosts).chain(allowed).chain(others).collect()
 }
 
 /// Filters forwarded traffic.
@@ -159,61 +141,16 @@ fn inward(interfaces: &[Interface]) -> Vec<Rule> {
     let others = interfaces
         .iter()
         .map(|iface| Rule::new("from another network").iifname(&iface.device).drop_counted());
-    let last = [Rule::new("published").was_translated().accept(), Rule::new("not published").drop_counted()];
-    same.chain(others).chain(last).collect()
-}
-
-/// Masquerades traffic whose replies would otherwise not return through this host.
-fn postrouting(interfaces: &[Interface], are_published: bool) -> Vec<Rule> {
-    let egress = interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
-        let rule = Rule::new(egress_stats::FORWARDED).iifname(&iface.device).oifname_not(&iface.device);
-        iface
-            .subnets
-            .iter()
-            .map(move |subnet| rule.clone().in_subnet(End::Source, *subnet).counted().masquerade())
-    });
-    let egress = egress.chain(pod_interfaces(interfaces).flat_map(masquerade_to_external_backends));
-    // Other tables also forward ports to pods: those of kube-proxy and portmap.
-    egress.chain(interfaces.iter().filter(|iface| are_published || iface.pods).map(return_path)).collect()
-}
-
-/// Masquerades flows from the host and from external clients to backends that are not pods. The programs return such
-/// flows to the host with the VIP as source. If kube-proxy translates them first, their source is the host's address in
-/// the pod network.
-fn masquerade_to_external_backends(iface: &Interface) -> impl Iterator<Item = Rule> {
-    let rule = Rule::new(EXTERNAL_BACKEND).oifname_not(&iface.device);
-    let returned = rule.clone().iifname(&iface.device);
-    let proxied = move |ip: &IpAddr| rule.clone().in_subnet(End::Source, (*ip).into()).was_translated();
-    [returned].into_iter().chain(iface.host.iter().flatten().map(proxied)).map(Rule::masquerade)
-}
-
-fn pod_interfaces(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
-    interfaces.iter().filter(|iface| iface.pods)
-}
-
-/// Marks outside traffic to containers. The programs drop it without a mark, so while this table is missing no outside
-/// packet enters a network, and neither does the host's reply to a container that reaches it.
-fn marks(interfaces: &[Interface]) -> Vec<Rule> {
-    let replies = interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
-        // Traffic from the host's own address needs no mark, and takes the fast path.
-        let own = iface.host.iter().flatten().map(|ip| {
-            Rule::new("the host itself").oifname(&iface.device).in_subnet(End::Source, (*ip).into()).accept()
-        });
-        own.chain([Rule::new("let in").oifname(&iface.device).mark(mark::ADMITTED)])
-    });
-    let published = interfaces
+    let routed = interfaces
         .iter()
-        .filter(|iface| iface.published)
-        .map(|iface| Rule::new("published").oifname(&iface.device).was_translated().mark(mark::PUBLISHED));
-    replies.chain(published).collect()
+        .filter(|iface| iface.routed_clients)
+        .map(|iface| Rule::new("routed clients").oifname(&iface.device).state(State::New).accept());
+    let last = [Rule::new("published").was_translated().accept(), Rule::new("not published").drop_counted()];
+    same.chain(others).chain(routed).chain(last).collect()
 }
 
-/// Makes replies from published ports return through this host.
-fn return_path(iface: &Interface) -> Rule {
-    let rule = Rule::new("back by this host").oifname(&iface.device).was_translated();
-    // With egress or published services, replies already return through this host and containers see the client IP;
-    // only clients in the same network need masquerading. Otherwise containers have no route to any client.
-    if iface.egress || iface.published { rule.iifname(&iface.device).masquerade() } else { rule.masquerade() }
+pub(super) fn pod_interfaces(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
+    interfaces.iter().filter(|iface| iface.pods)
 }
 
 fn established() -> Rule {
@@ -222,7 +159,7 @@ fn established() -> Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::Translation, *};
 
     fn iface(egress: bool) -> Interface {
         Interface {

@@ -1,7 +1,11 @@
 //! Deletes UDP conntrack entries. Every packet refreshes its entry, so a client that keeps sending would never reach a
 //! newly published port or a port's new container.
 
-use std::{collections::BTreeSet, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::{IpAddr, SocketAddr},
+};
 
 use netlink_packet_core::{DefaultNla, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage};
 use netlink_packet_netfilter::{
@@ -11,36 +15,57 @@ use netlink_packet_netfilter::{
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use rustix::io::Errno;
 
-use super::attributes::Attributes;
-use crate::kernel::netlink::generic;
+use super::{Translation, attributes::Attributes};
+use crate::{cluster::Protocol, kernel::netlink::generic};
 
-/// Attributes of an entry: the original tuple and the zone (`enum ctattr_type`).
+/// Attributes of an entry: its two tuples and the zone (`enum ctattr_type`).
 const ORIGINAL: u16 = 1;
+const REPLY: u16 = 2;
 const ZONE: u16 = 18;
 /// Attributes of a tuple: the addresses and the L4 part (`enum ctattr_tuple`).
 const ADDRESSES: u16 = 1;
 const PROTOCOL: u16 = 2;
-/// Attributes of the L4 part: the protocol number and the destination port (`enum ctattr_l4proto`).
+/// The attribute of the L4 part with the protocol number (`enum ctattr_l4proto`).
 const NUMBER: u16 = 1;
-const DESTINATION: u16 = 3;
-/// The IPv4 source address (`enum ctattr_ip`), which IPv6 flows lack.
-const SOURCE_V4: u16 = 1;
+/// The attributes of a tuple's source and destination: the IPv4 and IPv6 address (`enum ctattr_ip`), and the port.
+const SOURCE: [u16; 3] = [1, 3, 2];
+const DESTINATION: [u16; 3] = [2, 4, 3];
 /// The IANA protocol number of UDP.
 const UDP: u8 = 17;
 
-/// Deletes the UDP entries for these destination ports, at any address, so that the next packet is translated afresh.
-pub fn flush_udp_conntrack(ports: &BTreeSet<u16>) -> io::Result<()> {
-    if ports.is_empty() {
+/// The destination of a UDP flow.
+#[derive(Clone, Copy, Debug)]
+struct Flow {
+    /// Where the client sends to.
+    original: SocketAddr,
+    /// Where its packets go after DNAT.
+    translated: SocketAddr,
+}
+
+/// Deletes the UDP entries that these added or removed rules apply to, so that the next packet is translated afresh.
+/// `local` has the host's addresses.
+pub fn flush_udp_conntrack(changed: &[Translation], local: &BTreeSet<IpAddr>) -> io::Result<()> {
+    let mut by_port = BTreeMap::<u16, Vec<&Translation>>::new();
+    for rule in changed.iter().filter(|rule| rule.protocol == Protocol::Udp) {
+        by_port.entry(rule.port).or_default().push(rule);
+    }
+    if by_port.is_empty() {
         return Ok(());
     }
+    let is_stale = |flow: &Flow| {
+        by_port.get(&flow.original.port()).into_iter().flatten().any(|rule| flow.matches(rule, local))
+    };
     let known: Vec<Attributes> =
         request(NetfilterProtoFamily::Unspec, ConntrackMessage::Get(Vec::new()), NLM_F_DUMP)?;
-    for flow in known.iter().filter(|flow| port(flow).is_some_and(|port| ports.contains(&port))) {
+    for entry in &known {
+        let Some(flow) = Flow::read(entry).filter(is_stale) else { continue };
+        let family =
+            if flow.original.is_ipv4() { NetfilterProtoFamily::IPv4 } else { NetfilterProtoFamily::IPv6 };
         let named = [ORIGINAL, ZONE].into_iter().filter_map(|kind| {
-            let value = flow.get(kind)?.to_vec();
+            let value = entry.get(kind)?.to_vec();
             Some(ConntrackAttribute::Other(DefaultNla::new(kind, value)))
         });
-        match request(family(flow), ConntrackMessage::Delete(named.collect()), NLM_F_ACK) {
+        match request(family, ConntrackMessage::Delete(named.collect()), NLM_F_ACK) {
             // The entry has expired since the dump.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::NOENT) => {}
             result => _ = result?,
@@ -49,20 +74,29 @@ pub fn flush_udp_conntrack(ports: &BTreeSet<u16>) -> io::Result<()> {
     Ok(())
 }
 
-/// The original destination port of a UDP flow.
-fn port(flow: &Attributes) -> Option<u16> {
-    let protocol = flow.nested(ORIGINAL)?.nested(PROTOCOL)?;
-    let port =
-        protocol.get(DESTINATION).filter(|_| protocol.get(NUMBER).is_some_and(|number| number == [UDP]))?;
-    Some(u16::from_be_bytes(port.try_into().ok()?))
-}
+impl Flow {
+    /// Parses an entry; `None` for other protocols.
+    fn read(entry: &Attributes) -> Option<Self> {
+        let end = |tuple, [v4, v6, port]: [u16; 3]| {
+            let tuple = entry.nested(tuple)?;
+            let l4 =
+                tuple.nested(PROTOCOL).filter(|l4| l4.get(NUMBER).is_some_and(|number| number == [UDP]))?;
+            let addresses = tuple.nested(ADDRESSES)?;
+            let ip = match addresses.get(v4) {
+                Some(octets) => IpAddr::from(<[u8; 4]>::try_from(octets).ok()?),
+                None => IpAddr::from(<[u8; 16]>::try_from(addresses.get(v6)?).ok()?),
+            };
+            Some(SocketAddr::new(ip, u16::from_be_bytes(l4.get(port)?.try_into().ok()?)))
+        };
+        Some(Self { original: end(ORIGINAL, DESTINATION)?, translated: end(REPLY, SOURCE)? })
+    }
 
-fn family(flow: &Attributes) -> NetfilterProtoFamily {
-    let addresses = flow.nested(ORIGINAL).and_then(|tuple| tuple.nested(ADDRESSES));
-    if addresses.is_some_and(|addresses| addresses.get(SOURCE_V4).is_some()) {
-        NetfilterProtoFamily::IPv4
-    } else {
-        NetfilterProtoFamily::IPv6
+    /// Whether a rule for the flow's port applies to its address.
+    fn matches(&self, rule: &Translation, local: &BTreeSet<IpAddr>) -> bool {
+        let ip = self.original.ip();
+        // The host may have lost the address since it translated the flow.
+        let is_local = local.contains(&ip) || self.translated == rule.to && self.original != rule.to;
+        ip.is_ipv4() == rule.to.is_ipv4() && rule.address.map_or(is_local, |address| address == ip)
     }
 }
 
@@ -78,4 +112,38 @@ fn request(
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
     generic::exchange(NETLINK_NETFILTER, &bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_matches_only_flows_to_its_address_and_family() {
+        let at = |text: &str| text.parse::<SocketAddr>().expect("a socket address");
+        let local = ["10.88.0.1:0", "[fd88::1]:0"].map(|text| at(text).ip()).into();
+        let node_port = Translation {
+            protocol: Protocol::Udp,
+            address: None,
+            port: 53,
+            to: at("10.96.0.10:53"),
+            from: None,
+        };
+        let external_ip = Translation { address: Some(at("192.0.2.1:0").ip()), ..node_port };
+        for (original, translated, expected) in [
+            ("10.88.0.1:53", "10.88.0.1:53", [true, false]),
+            ("10.88.0.9:53", "10.96.0.10:53", [true, false]),
+            ("192.0.2.1:53", "192.0.2.1:53", [false, true]),
+            ("198.51.100.1:53", "198.51.100.1:53", [false, false]),
+            ("10.96.0.10:53", "10.96.0.10:53", [false, false]),
+            ("[fd88::1]:53", "[fd88::1]:53", [false, false]),
+        ] {
+            let flow = Flow { original: at(original), translated: at(translated) };
+            assert_eq!(
+                [node_port, external_ip].map(|rule| flow.matches(&rule, &local)),
+                expected,
+                "{original}"
+            );
+        }
+    }
 }

@@ -7,7 +7,7 @@ use netlink_packet_core::NlasIterator;
 use super::{
     FirewallError, Interface, Rules,
     attributes::Attributes,
-    batch,
+    batch::{self, ChainId},
     chains::{FORWARD, POSTROUTING},
     none_if_missing,
     rule::{End, Rule},
@@ -43,8 +43,8 @@ pub(super) fn count_attempts(iface: &Interface, subnet: &IpNet) -> Rule {
 /// Reads the egress counters. `rules` must be the installed rules.
 pub fn egress_stats(rules: &Rules) -> Result<Vec<EgressStats>, FirewallError> {
     // Dump only this chain: the chain of published ports may have thousands of rules.
-    let counts = |chain: &str, comment: &str| -> Result<Vec<u64>, FirewallError> {
-        let installed = none_if_missing(batch::rules_in(chain))?.unwrap_or_default();
+    let counts = |chain: &'static str, comment: &str| -> Result<Vec<u64>, FirewallError> {
+        let installed = none_if_missing(ChainId::own(chain).rules())?.unwrap_or_default();
         let counting = installed
             .iter()
             .filter(|rule| rule.get(USERDATA).and_then(|text| batch::text(text)) == Some(comment));

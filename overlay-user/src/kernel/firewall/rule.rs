@@ -23,6 +23,7 @@ const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
 /// What `ct` loads (`enum nft_ct_keys`).
 const CT_STATE: u32 = 0;
+const CT_DIRECTION: u32 = 1;
 const CT_STATUS: u32 = 2;
 /// The connection is destination-translated (`IPS_DST_NAT`).
 const IPS_DST_NAT: u32 = 1 << 5;
@@ -72,6 +73,11 @@ impl Rule {
         self.meta(MetaKey::Iifname).compare(Operator::Equal, name(device))
     }
 
+    /// Matches any other input device.
+    pub(super) fn iifname_not(self, device: &str) -> Self {
+        self.meta(MetaKey::Iifname).compare(Operator::NotEqual, name(device))
+    }
+
     /// Matches the output device.
     pub(super) fn oifname(self, device: &str) -> Self {
         self.meta(MetaKey::Oifname).compare(Operator::Equal, name(device))
@@ -80,6 +86,16 @@ impl Rule {
     /// Matches any other output device.
     pub(super) fn oifname_not(self, device: &str) -> Self {
         self.meta(MetaKey::Oifname).compare(Operator::NotEqual, name(device))
+    }
+
+    /// Matches packets that have no input device.
+    pub(super) fn locally_generated(self) -> Self {
+        self.meta(MetaKey::Iif).compare(Operator::Equal, [0; 4])
+    }
+
+    /// Matches packets that have an input device.
+    pub(super) fn forwarded(self) -> Self {
+        self.meta(MetaKey::Iif).compare(Operator::NotEqual, [0; 4])
     }
 
     /// Matches an address in the subnet.
@@ -107,6 +123,11 @@ impl Rule {
     /// Matches destination-translated connections.
     pub(super) fn was_translated(self) -> Self {
         self.push(raw_expression("ct", &[REGISTERS[0], CT_STATUS])).has_any(IPS_DST_NAT)
+    }
+
+    /// Matches packets from the initiator of a connection (`IP_CT_DIR_ORIGINAL`).
+    pub(super) fn original_direction(self) -> Self {
+        self.push(raw_expression("ct", &[REGISTERS[0], CT_DIRECTION])).compare(Operator::Equal, [0])
     }
 
     /// Matches the first packet of a connection.
@@ -166,10 +187,19 @@ impl Rule {
         self.push(raw_expression("masq", &[]))
     }
 
-    /// Sets the packet mark.
-    pub(super) fn mark(self, mark: u32) -> Self {
+    /// Sets the bits of the packet mark that are in `mask`, and keeps the others.
+    pub(super) fn mark(self, mask: u32, mark: u32) -> Self {
         let set = vec![Meta::Key(MetaKey::Mark), Meta::SourceRegister(Register::Reg1)];
-        self.push(load(Register::Reg1, mark.to_ne_bytes().to_vec())).push(Expressions::Meta(set))
+        self.meta(MetaKey::Mark)
+            .bitwise((!mask).to_ne_bytes().to_vec(), mark.to_ne_bytes().to_vec())
+            .push(Expressions::Meta(set))
+    }
+
+    /// Translates the source of a connection in the family of `like` to its destination address.
+    pub(super) fn snat_to_daddr(self, like: IpAddr) -> Self {
+        // NFT_NAT_SNAT, with an address range of one element.
+        let nat = raw_expression("nat", &[0, family(like).into(), REGISTERS[0], REGISTERS[0]]);
+        self.address(End::Destination, like).push(nat)
     }
 
     /// Translates the connection's destination (DNAT).
@@ -217,12 +247,16 @@ impl Rule {
 
     fn masked(self, mask: Vec<u8>) -> Self {
         let none = vec![0; mask.len()];
+        self.bitwise(mask, none)
+    }
+
+    fn bitwise(self, mask: Vec<u8>, xor: Vec<u8>) -> Self {
         self.push(Expressions::Bitwise(vec![
             Bitwise::SourceRegister(Register::Reg1),
             Bitwise::DestinationRegister(Register::Reg1),
             Bitwise::Length(mask.len() as u32),
             Bitwise::Mask(DataAttribute::Value(mask)),
-            Bitwise::Xor(DataAttribute::Value(none)),
+            Bitwise::Xor(DataAttribute::Value(xor)),
         ]))
     }
 

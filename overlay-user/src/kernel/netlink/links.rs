@@ -18,7 +18,13 @@ use netlink_packet_route::{
 };
 use overlay_common::MacAddr;
 use rustix::io::Errno;
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+/// The device to which kube-proxy in IPVS mode assigns the addresses of all Services.
+const IPVS_DEVICE: &str = "kube-ipvs0";
 
 /// The attributes of a network device that the agent uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +101,8 @@ pub struct UnderlayLink {
     pub nics: BTreeMap<Ifindex, Framing>,
     /// The subnets of those devices.
     pub lans: Vec<IpNet>,
+    /// See `Underlay::local_ips`.
+    pub local_ips: BTreeSet<IpAddr>,
     /// The addresses that are the node's VTEP.
     pub vteps: Vteps,
 }
@@ -143,7 +151,17 @@ impl Host {
         let nics = nics(links, &addresses, link);
         let mac = link.mac.unwrap_or(MacAddr::ZERO);
         let lans = lans(&nics, &addresses);
-        Ok(UnderlayLink { ifindex: link.ifindex, name, mac, mtu: link.mtu_u16(), nics, lans, vteps })
+        let local_ips = local_ips(links, &addresses);
+        Ok(UnderlayLink {
+            ifindex: link.ifindex,
+            name,
+            mac,
+            mtu: link.mtu_u16(),
+            nics,
+            lans,
+            local_ips,
+            vteps,
+        })
     }
 
     /// Reads all devices of the namespace.
@@ -174,6 +192,12 @@ fn missing(name: &str, links: &BTreeMap<Ifindex, Link>) -> UnderlayError {
         links.values().map(|link| link.name.as_str()).filter(|name| *name != "lo").collect();
     let known = if known.is_empty() { "(this host has no device)".to_owned() } else { known.join(", ") };
     UnderlayError::Missing { name: name.to_owned(), known }
+}
+
+/// Leaves out IPv6 link-local addresses, which come and go with the containers of other networks.
+fn local_ips(links: &BTreeMap<Ifindex, Link>, all: &[Address]) -> BTreeSet<IpAddr> {
+    let own = all.iter().filter(|own| links.get(&own.ifindex).is_some_and(|link| link.name != IPVS_DEVICE));
+    own.map(|own| own.ip).filter(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())).collect()
 }
 
 /// The declared addresses that the device has, or else its first primary address, preferring IPv4.

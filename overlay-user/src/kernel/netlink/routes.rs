@@ -81,7 +81,7 @@ impl Host {
         let link = self.choose_link(&links, select, declared).await?;
         self.managed = managed;
         let next_hops = self.next_hops(&links, link.vteps, &remote(link.vteps)).await?;
-        let UnderlayLink { ifindex, mac, vteps, mtu, mut nics, lans, .. } = link;
+        let UnderlayLink { ifindex, mac, vteps, mtu, mut nics, lans, local_ips, .. } = link;
         // Replies may arrive on any device that we send through.
         let devices = next_hops.values().filter_map(|hop| links.get(&hop.ifindex));
         nics.extend(devices.filter_map(|link| Some((link.ifindex, link.framing?))));
@@ -92,6 +92,7 @@ impl Host {
             mtu,
             nics,
             lans,
+            local_ips,
             next_hops,
             xdp: false,
             anchors: Anchors::default(),

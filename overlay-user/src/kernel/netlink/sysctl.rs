@@ -1,4 +1,4 @@
-//! Per-device kernel settings (`/proc/sys/net`) of the agent's own namespace.
+//! Kernel settings (`/proc/sys/net`) of the agent's own namespace.
 
 use std::{env, fs, io, path::Path, sync::LazyLock};
 
@@ -36,7 +36,25 @@ const ISOLATION: [(&str, &str, &str); 7] = [
 /// Makes the host's ARP requests on a device use its address on that device, whatever the packet's source. The
 /// anti-spoofing check rejects any other (`arp_solicit`).
 pub fn set_arp_announce(device: &str) -> Result<(), SysctlError> {
-    let (path, value) = (format!("{}/ipv4/conf/{device}/arp_announce", *NET), "2");
+    set(format!("{}/ipv4/conf/{device}/arp_announce", *NET), "2")
+}
+
+/// Sets whether loopback addresses may be routed through a device.
+pub fn set_route_localnet(device: &str, is_on: bool) -> Result<(), SysctlError> {
+    set(format!("{}/ipv4/conf/{device}/route_localnet", *NET), if is_on { "1" } else { "0" })
+}
+
+/// Raises conntrack's timeout for half-closed TCP connections from the kernel's default of a minute to kube-proxy's
+/// hour. Any other value is the administrator's, and stays.
+pub fn raise_close_wait_timeout() -> Result<(), SysctlError> {
+    let path = format!("{}/netfilter/nf_conntrack_tcp_timeout_close_wait", *NET);
+    if fs::read_to_string(&path).is_ok_and(|present| present.trim() != "60") {
+        return Ok(());
+    }
+    set(path, "3600")
+}
+
+fn set(path: String, value: &'static str) -> Result<(), SysctlError> {
     if fs::read_to_string(&path).is_ok_and(|present| present.trim() == value) {
         return Ok(());
     }

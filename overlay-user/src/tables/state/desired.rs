@@ -38,6 +38,7 @@ impl State {
         for entry in &cluster.services {
             tables.add_service(cluster, entry);
         }
+        tables.remove_local_vips(cluster, underlay);
         for network in cluster.networks.values() {
             tables.add_gateway(network, self.with_routed_services.contains(&network.name));
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arcstr::ArcStr;
 
-use super::State;
+use super::{State, pod_cidrs::sharing_services};
 use crate::{
     cluster::{Cluster, Endpoint, EndpointChanges, EndpointId, ServiceChanges, ServiceId},
     tables::{
@@ -86,7 +86,7 @@ impl State {
                 && before.into_iter().any(|id| !matches!(changes.get(id), Some(None)))
         };
         let networks: BTreeSet<&str> = changes.keys().map(ServiceId::network).collect();
-        let services = changes.keys().cloned().collect();
+        let services = changes.keys().cloned().chain(sharing_services(self.cluster()?, changes)).collect();
         networks.into_iter().all(stays).then_some(Touched { services, ..Touched::default() })
     }
 
@@ -115,6 +115,7 @@ impl State {
                 tables.add_service(cluster, (id, service));
             }
         }
+        tables.remove_local_vips(cluster, underlay);
         if !touched.networks.is_empty() {
             self.add_listeners(&mut tables, cluster, underlay, |network| touched.networks.contains(network));
         }

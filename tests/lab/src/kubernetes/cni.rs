@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Addresses;
 use crate::{Host, Netns, run};
 
-pub(super) fn add(host: &Host, pod: &Netns, name: &str) -> Result<Addresses> {
+pub(super) fn add(host: &Host, pod: &Netns, name: &str, port_mappings: &[Value]) -> Result<Addresses> {
     let (plugin, config) = (host.dir.join("overlay-cni"), host.dir.join("cni.json"));
     if !plugin.exists() {
         symlink(&host.overlay, &plugin)?;
@@ -18,6 +18,7 @@ pub(super) fn add(host: &Host, pod: &Netns, name: &str) -> Result<Addresses> {
         "name": "overlay",
         "type": "overlay-cni",
         "network": "pods",
+        "runtimeConfig": { "portMappings": port_mappings },
         "runDir": host.dir.join("run"),
     });
     fs::write(&config, network.to_string())?;

@@ -38,7 +38,8 @@ impl PortRequest {
             })
         });
         let address = address.transpose()?;
-        if let Some(ip) = address.filter(IpAddr::is_loopback) {
+        // IPv6 has no `route_localnet`.
+        if let Some(ip) = address.filter(|ip| ip.is_ipv6() && ip.is_loopback()) {
             return Err(ApiError::invalid(format!(
                 "containers are not reachable through {ip}; publish port {} on another address of this host, or on all addresses",
                 request.target
@@ -111,6 +112,7 @@ mod tests {
             ("", 8080, vec!["10.1.0.2:80", "[fd00::2]:80"]),
             ("0.0.0.0", 8080, vec!["10.1.0.2:80"]),
             ("::", 8080, vec!["[fd00::2]:80"]),
+            ("127.0.0.1", 8080, vec!["10.1.0.2:80"]),
             ("192.0.2.1", 8080, vec!["10.1.0.2:80"]),
         ] {
             let request = PortRequest::parse(&request(address, port, None), &IPS).expect("valid");
@@ -120,7 +122,7 @@ mod tests {
                 expected,
                 "{address}"
             );
-            assert_eq!(translations[0].address.is_some(), address == "192.0.2.1");
+            assert_eq!(translations[0].address.is_some(), address.ends_with(".1"));
         }
         let ports =
             |port, last| PortRequest::parse(&request("", port, last), &IPS).expect("valid").ports().count();
@@ -135,7 +137,6 @@ mod tests {
         let refused = |request: &PortPublish, ips: &[IpAddr]| {
             PortRequest::parse(request, ips).expect_err("refused").message
         };
-        assert!(refused(&request("127.0.0.1", 80, None), &IPS).contains("another address"));
         assert!(refused(&request("::1", 80, None), &IPS).contains("another address"));
         assert!(refused(&request("x", 80, None), &IPS).contains("192.0.2.1"));
         assert!(refused(&request("::", 80, None), &IPS[..1]).contains("no IPv6 address"));

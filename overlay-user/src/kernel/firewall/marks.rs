@@ -1,0 +1,53 @@
+//! The rules that tell the programs what the firewall admitted, through the packet mark.
+//!
+//! The programs drop outside traffic without a mark. So while the table is missing, no outside packet enters a network,
+//! and neither does the host's reply to a container that reaches it.
+
+use overlay_common::mark::{ADMITTED, FIREWALL_MASK, PUBLISHED, PUBLISHED_FROM_NODE, ROUTED};
+
+use super::{
+    Interface,
+    rule::{End, Rule},
+};
+
+/// The rules of all interfaces. The first match decides.
+pub(super) fn marks(interfaces: &[Interface]) -> Vec<Rule> {
+    interfaces.iter().filter(|iface| iface.egress || iface.published).flat_map(of_interface).collect()
+}
+
+fn of_interface(iface: &Interface) -> Vec<Rule> {
+    let rule = |comment| Rule::new(comment).oifname(&iface.device);
+    let marked = |rule: Rule, mark| rule.mark(FIREWALL_MASK, mark).accept();
+    let published = |comment| rule(comment).was_translated().original_direction();
+    let mut rules = Vec::new();
+    if iface.published {
+        rules.push(marked(published("published, from this host").locally_generated(), PUBLISHED_FROM_NODE));
+        rules.push(marked(
+            published("published, from a container").iifname(&iface.device),
+            PUBLISHED_FROM_NODE,
+        ));
+    }
+    // Traffic from the host's own address, also after masquerading, needs no mark and takes the fast path.
+    let own = iface.host.iter().flatten();
+    rules.extend(own.map(|ip| rule("the host itself").in_subnet(End::Source, (*ip).into()).accept()));
+    if iface.published {
+        rules.push(marked(published("published"), PUBLISHED));
+    }
+    if iface.pods {
+        // A remote pod would reply to any other address of this host through its own node.
+        rules.push(marked(
+            rule("the host at another address").locally_generated().original_direction(),
+            ROUTED,
+        ));
+    }
+    if iface.routed_clients {
+        rules.push(marked(rule("routed clients").forwarded().original_direction(), ROUTED));
+    }
+    if iface.egress {
+        // This includes untracked packets, such as the replies of NodeLocal DNSCache.
+        rules.push(marked(rule("admitted"), ADMITTED));
+    } else {
+        rules.push(marked(rule("replies of published ports").was_translated(), ADMITTED));
+    }
+    rules
+}

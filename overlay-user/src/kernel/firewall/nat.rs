@@ -1,0 +1,133 @@
+//! The rules of the NAT chains.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+
+use super::{
+    Interface, Rules, Translation,
+    chains::{EXTERNAL_BACKEND, PUBLISHED, pod_interfaces},
+    egress_stats,
+    rule::{End, Rule},
+};
+
+/// The IPv4 loopback range.
+pub(super) const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
+/// The IPv6 link-local range.
+const LINK_LOCAL: IpNet = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0), 10));
+
+/// Handles packets from other hosts and from containers.
+pub(super) fn prerouting(rules: &Rules) -> Vec<Rule> {
+    let host_backends = rules.interfaces.iter().flat_map(|iface| {
+        iface.host_backends.iter().map(|port| {
+            let rule = matching("published, to this host", port).iifname_not(&iface.device);
+            if port.address.is_some() { rule } else { rule.daddr_local() }.translate_to(port.to)
+        })
+    });
+    host_backends.chain(dispatch(rules)).collect()
+}
+
+/// Translates packets to the host's published ports and to the external IPs of services.
+fn dispatch(Rules { interfaces, translations }: &Rules) -> Vec<Rule> {
+    // A load balancer sends to a service's external IP, which is not a local address.
+    let has_pods = interfaces.iter().any(|iface| iface.pods);
+    let is_external = |port: &&Translation| has_pods && port.address.is_some() && !port.is_loopback();
+    let external = translations.iter().filter(is_external);
+    let restricted: BTreeSet<_> = external
+        .clone()
+        .filter(|port| port.from.is_some())
+        .filter_map(|port| Some((port.address?, port.protocol, port.port)))
+        .collect();
+    let other_sources = restricted.into_iter().map(|(address, protocol, port)| {
+        Rule::new("not in the source ranges").port(protocol, port).daddr(address).drop_counted()
+    });
+    let local = Rule::new("to this host").daddr_local().go_to(PUBLISHED);
+    external.map(dnat).chain(other_sources).chain([local]).collect()
+}
+
+/// Handles locally generated packets. A port of all addresses does not include loopback, so listeners there stay
+/// reachable.
+pub(super) fn output(rules: &Rules) -> Vec<Rule> {
+    let loopback = Rule::new("loopback");
+    let exempt = [
+        loopback.clone().in_subnet(End::Destination, LOOPBACK).accept(),
+        loopback.daddr(IpAddr::V6(Ipv6Addr::LOCALHOST)).accept(),
+    ];
+    let ports = rules.translations.iter().filter(|port| port.is_loopback());
+    ports.map(dnat).chain(exempt).chain(dispatch(rules)).collect()
+}
+
+/// The ports that other hosts can reach. DNAT precedes the kernel's check for martians, so a neighbour could reach a
+/// loopback port that was listed here.
+pub(super) fn published(translations: &[Translation]) -> Vec<Rule> {
+    translations.iter().filter(|port| !port.is_loopback()).map(dnat).collect()
+}
+
+/// The DNAT rule of a published port.
+pub(super) fn dnat(port: &Translation) -> Rule {
+    // The `nat` expression ignores packets of the other family (`nft_nat_inet_eval`).
+    matching("published", port).translate_to(port.to)
+}
+
+fn matching(comment: &'static str, port: &Translation) -> Rule {
+    let rule = Rule::new(comment).port(port.protocol, port.port);
+    let rule = if let Some(address) = port.address { rule.daddr(address) } else { rule };
+    if let Some(clients) = port.from { rule.in_subnet(End::Source, clients) } else { rule }
+}
+
+/// Handles flows to a backend on the host itself, which the programs return with the VIP as source. A UDP server that
+/// is bound to all addresses would reply from the host's address in the pod network, which matches no flow. With the
+/// backend's address as the source, it replies from that address.
+pub(super) fn hairpin(interfaces: &[Interface]) -> Vec<Rule> {
+    let rules = |iface: &Interface| {
+        let rule = |comment| Rule::new(comment).iifname(&iface.device);
+        let sources = iface.subnets.iter().chain([&LINK_LOCAL]);
+        let local = sources.map(|subnet| rule("local pods").in_subnet(End::Source, *subnet).accept());
+        // Other nodes and their pods reach this host through the network only at these addresses.
+        let remote = iface.host.iter().flatten().map(|ip| rule("other nodes").daddr(*ip).accept());
+        let returned =
+            iface.subnets.iter().map(|subnet| rule("a backend on this host").snat_to_daddr(subnet.addr()));
+        local.chain(remote).chain(returned).collect::<Vec<_>>()
+    };
+    pod_interfaces(interfaces).flat_map(rules).collect()
+}
+
+/// Masquerades traffic whose replies would otherwise not return through this host.
+pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
+    let Rules { interfaces, translations } = rules;
+    let egress = interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
+        let rule = Rule::new(egress_stats::FORWARDED).iifname(&iface.device).oifname_not(&iface.device);
+        iface
+            .subnets
+            .iter()
+            .map(move |subnet| rule.clone().in_subnet(End::Source, *subnet).counted().masquerade())
+    });
+    let external_backends = pod_interfaces(interfaces).flat_map(masquerade_to_external_backends);
+    let loopback = rules.loopback_interfaces().map(|iface| {
+        Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK).masquerade()
+    });
+    // Other tables also forward ports to pods: those of kube-proxy and portmap.
+    let with_ports = interfaces.iter().filter(|iface| !translations.is_empty() || iface.pods);
+    egress.chain(external_backends).chain(loopback).chain(with_ports.map(return_path)).collect()
+}
+
+/// Masquerades flows from the host and from external clients to backends that are not pods. The programs return such
+/// flows to the host with the VIP as source. If kube-proxy translates them first, their source is the host's address in
+/// the pod network.
+fn masquerade_to_external_backends(iface: &Interface) -> impl Iterator<Item = Rule> {
+    let rule = Rule::new(EXTERNAL_BACKEND).oifname_not(&iface.device);
+    let returned = rule.clone().iifname(&iface.device);
+    let proxied = move |ip: &IpAddr| rule.clone().in_subnet(End::Source, (*ip).into()).was_translated();
+    [returned].into_iter().chain(iface.host.iter().flatten().map(proxied)).map(Rule::masquerade)
+}
+
+/// Makes replies from published ports return through this host.
+fn return_path(iface: &Interface) -> Rule {
+    let rule = Rule::new("back by this host").oifname(&iface.device).was_translated();
+    // With egress or published services, replies already return through this host and containers see the client IP;
+    // only clients in the same network need masquerading. Otherwise containers have no route to any client.
+    if iface.egress || iface.published { rule.iifname(&iface.device).masquerade() } else { rule.masquerade() }
+}

@@ -1,0 +1,117 @@
+//! The node's firewall: marks, the `FORWARD` policy, routed clients, source ranges and host ports on loopback.
+
+use super::*;
+
+const DROP_POLICY: &str = "iptables-nft -P FORWARD DROP; ip6tables-nft -P FORWARD DROP";
+
+#[test]
+fn node_ports_and_egress_work_despite_a_forward_policy_of_drop() -> Result<()> {
+    let (mut cluster, _, _web) = site("kpforward", "", DROP_POLICY)?;
+    let _server = Backend::serve(&cluster.server, "server", TARGET)?;
+    assert_answers(&cluster.outside, (addresses::node(0), NODE_PORT), "web", addresses::OUTSIDE);
+    assert_answers(&cluster.pod("client").netns, (addresses::SERVER, TARGET), "server", addresses::node(0));
+    cluster.configure("[firewall]\nforward_rules = false")?;
+    cluster.lab.hosts[0].stop_agent()?;
+    cluster.lab.hosts[0].start_agent()?;
+    let rules = || cluster.node(0).run(&["iptables-nft", "-S", "FORWARD"]).expect("listed");
+    wait_for("the rules to be removed", CONVERGE_TIMEOUT, || rules().trim() == "-P FORWARD DROP");
+    let outcome = ask_briefly(&cluster.outside, Protocol::Tcp, (addresses::node(0).v4, NODE_PORT));
+    assert_eq!(outcome, Outcome::TimedOut);
+    Ok(())
+}
+
+#[test]
+fn routed_clients_reach_pods_and_cluster_ips_only_with_the_setting() -> Result<()> {
+    let (mut cluster, _, _web) = site("kprouted", "", "")?;
+    let _local = Backend::serve(&cluster.pod("client").netns, "client", TARGET)?;
+    for cidrs in [addresses::CLUSTER_CIDRS, addresses::SERVICE_CIDRS] {
+        for (cidr, node) in cidrs.into_iter().zip(addresses::node(0).both()) {
+            cluster.outside.ip(&format!("route add {cidr} via {node}"))?;
+        }
+    }
+    let targets = [
+        ((cluster.pod("client").ips, TARGET), "client"),
+        ((cluster.pod("web").ips, TARGET), "web"),
+        ((VIPS, Service::PORT), "web"),
+    ];
+    for ((ips, port), _) in targets {
+        assert_eq!(ask_briefly(&cluster.outside, Protocol::Tcp, (ips.v4, port)), Outcome::TimedOut);
+    }
+    cluster.configure("[firewall]\nrouted_clients = true")?;
+    cluster.lab.hosts[0].stop_agent()?;
+    cluster.lab.hosts[0].start_agent()?;
+    wait_for("the new rules", CONVERGE_TIMEOUT, || {
+        ask_briefly(&cluster.outside, Protocol::Tcp, (VIPS.v4, Service::PORT)) != Outcome::TimedOut
+    });
+    for (at, backend) in targets {
+        assert_answers(&cluster.outside, at, backend, addresses::OUTSIDE);
+    }
+    Ok(())
+}
+
+#[test]
+fn node_reaches_remote_pods_from_its_underlay_address() -> Result<()> {
+    let (cluster, _, _web) = site("kpbound", "", "")?;
+    let (node, web, own) = (cluster.node(0), cluster.pod("web").ips, addresses::node(0));
+    for family in overlay_lab::Family::ALL {
+        // As if the client had bound its socket to that address.
+        let gateway = addresses::in_pod_cidr(0, 1).of(family);
+        node.ip(&format!("route add {} via {gateway} src {}", web.of(family), own.of(family)))?;
+    }
+    assert_answers(node, (web, TARGET), "web", own);
+    Ok(())
+}
+
+#[test]
+fn clients_outside_the_source_ranges_are_dropped() -> Result<()> {
+    let (cluster, service, _web) = site("kpranges", "", "")?;
+    let (balancer, outside) = (addresses::external(0, 1), addresses::OUTSIDE);
+    let ranges = json!([format!("{}/32", outside.v4), format!("{}/128", outside.v6)]);
+    cluster.apply(&service.with_load_balancer(balancer).with("loadBalancerSourceRanges", ranges));
+    cluster.sync()?;
+    // Without a rule that drops it, the node would refuse a connection to its own address.
+    add_address(cluster.node(0), "lo", balancer.v4.into(), 32)?;
+    cluster.server.ip(&format!("route add {} via {}", balancer.v4, addresses::node(0).v4))?;
+    assert_answers(&cluster.outside, (balancer, Service::PORT), "web", outside);
+    assert_eq!(ask_briefly(&cluster.server, Protocol::Tcp, (balancer.v4, Service::PORT)), Outcome::TimedOut);
+    Ok(())
+}
+
+#[test]
+fn host_port_on_loopback_serves_only_the_node_itself() -> Result<()> {
+    const HOST_PORT: u16 = 54321;
+    let mut cluster = Cluster::start("kploopback", 1)?;
+    let (loopback, own) = (Ipv4Addr::LOCALHOST, addresses::node(0).v4);
+    let mut backends = vec![Backend::serve(cluster.node(0), "node", TARGET)?];
+    for (name, ip) in [("private", loopback), ("public", own)] {
+        let port = |protocol| json!({ "hostIP": ip, "hostPort": HOST_PORT, "containerPort": TARGET, "protocol": protocol });
+        cluster.add_pod_with_ports(0, name, &["tcp", "udp"].map(port))?;
+        backends.push(Backend::serve(&cluster.pod(name).netns, name, TARGET)?);
+    }
+    let (node, pod) = (cluster.node(0), cluster.pod("public"));
+    for protocol in PROTOCOLS {
+        let ask = |ip: Ipv4Addr| client::ask(node, protocol, (ip, HOST_PORT).into());
+        assert_eq!(ask(loopback)?, answered("private", addresses::in_pod_cidr(0, 2).v4.into()));
+        assert_eq!(ask(own)?, answered("public", own.into()));
+    }
+    // A neighbour and a pod that route 127.0.0.1 to the node reach neither the port nor the node's listeners.
+    for (netns, via) in [(&cluster.outside, own), (&pod.netns, addresses::in_pod_cidr(0, 1).v4)] {
+        netns.sysctl("net/ipv4/conf/all/route_localnet", "1")?;
+        netns.ip("-4 address flush dev lo")?;
+        netns.ip(&format!("route add {loopback} via {via}"))?;
+        for port in [HOST_PORT, TARGET] {
+            assert_eq!(
+                ask_briefly(netns, Protocol::Tcp, (loopback, port)),
+                Outcome::TimedOut,
+                "{}",
+                netns.name()
+            );
+        }
+    }
+    cluster.lab.hosts[0].pause_agent(true)?;
+    node.run(&["nft", "flush chain inet overlay input"])?;
+    let control = client::ask(&pod.netns, Protocol::Tcp, (loopback, TARGET).into());
+    cluster.lab.hosts[0].pause_agent(false)?;
+    assert_eq!(control?, answered("node", pod.ips.v4.into()), "control: without our rule");
+    Ok(())
+}
