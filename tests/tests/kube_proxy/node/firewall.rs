@@ -5,6 +5,27 @@ use super::*;
 const DROP_POLICY: &str = "iptables-nft -P FORWARD DROP; ip6tables-nft -P FORWARD DROP";
 
 #[test]
+fn marks_of_other_software_are_kept() -> Result<()> {
+    let (cluster, _, _web) = site("kpmarks", "", "")?;
+    let (node, at) = (cluster.node(0), (addresses::node(0), NODE_PORT));
+    // A packet that has lost the mark is dropped after our chains.
+    let rules = "add table inet other
+        add chain inet other marking { type filter hook prerouting priority mangle; }
+        add rule inet other marking th dport 30080 meta mark set 0x00ff0fff
+        add chain inet other check { type filter hook postrouting priority 300; }
+        add rule inet other check iifname eth0 ct status dnat meta mark & 0x00ff0fff != 0x00ff0fff drop";
+    node.run(&["nft", rules])?;
+    assert_answers(&cluster.outside, at, "web", addresses::OUTSIDE);
+    // As kube-proxy and portmap request masquerading.
+    let rules = "add rule inet other marking th dport 30080 meta mark set meta mark | 0x4000
+        add chain inet other masquerading { type nat hook postrouting priority srcnat; }
+        add rule inet other masquerading meta mark & 0x4000 != 0 masquerade";
+    node.run(&["nft", rules])?;
+    assert_answers(&cluster.outside, at, "web", addresses::in_pod_cidr(0, 2));
+    Ok(())
+}
+
+#[test]
 fn node_ports_and_egress_work_despite_a_forward_policy_of_drop() -> Result<()> {
     let (mut cluster, _, _web) = site("kpforward", "", DROP_POLICY)?;
     let _server = Backend::serve(&cluster.server, "server", TARGET)?;
