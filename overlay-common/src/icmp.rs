@@ -130,16 +130,16 @@ pub fn error_v4(
     message_v4(eth, addrs, message, quoted, out);
 }
 
-/// Like `error_v4`, for IPv6.
+/// Like `error_v4`, for IPv6, with a quote of `quote` bytes.
 #[inline(always)]
 pub fn error_v6(
     eth: &Eth,
     addrs: AddrPair<Ip16>,
     error: Error,
-    quoted: u16,
+    (quote, quoted): (usize, u16),
     out: &mut [u8; QUOTE_OFFSET_V6],
 ) {
-    let message = Message { kind: error.kind_v6, mtu: error.mtu, quote: SHORT_QUOTE_V6 };
+    let message = Message { kind: error.kind_v6, mtu: error.mtu, quote };
     message_v6(eth, addrs, message, quoted, out);
 }
 

@@ -1,8 +1,9 @@
 //! Turns an undeliverable packet into an ICMP error for its sender.
 
+use network_types::ip::Ipv6Hdr;
 use overlay_common::{
-    DropReason, Ip16,
-    header::Eth,
+    DropReason, Ip16, fragment,
+    header::{Eth, FragmentHdr, Header as _, protocol},
     icmp::{self, QUOTE_OFFSET_V4, QUOTE_OFFSET_V6, SHORT_QUOTE_V4, SHORT_QUOTE_V6},
     reply::AddrPair,
     vxlan,
@@ -25,7 +26,21 @@ pub(crate) fn error_v4<'a>(
     Ok(pkt)
 }
 
-/// Like `error_v4`, for an IPv6 packet without extension headers.
+/// The protocol and offset of an IPv6 packet's transport header, if an error can quote it: the packet has no extension
+/// header, or is a first fragment with no other.
+#[inline(always)]
+pub(crate) fn quotable_v6(pkt: &Packet<'_>) -> Option<(u8, usize)> {
+    const PAYLOAD: usize = ETH + Ipv6Hdr::LEN;
+    match pkt.at::<Ipv6Hdr>(ETH).ok()?.next_hdr {
+        protocol::FRAGMENT => {
+            let header = pkt.copy::<FragmentHdr>(PAYLOAD)?;
+            (!fragment::is_later_v6(header.offset)).then_some((header.next, PAYLOAD + FragmentHdr::LEN))
+        }
+        next => Some((next, PAYLOAD)),
+    }
+}
+
+/// Like `error_v4`, for an IPv6 packet that `quotable_v6` accepts.
 #[inline(always)]
 pub(crate) fn error_v6<'a>(
     pkt: Packet<'a>,
@@ -33,10 +48,15 @@ pub(crate) fn error_v6<'a>(
     addrs: AddrPair<Ip16>,
     error: icmp::Error,
 ) -> Result<Packet<'a>, DropReason> {
-    let pkt = pkt.resize(ETH + SHORT_QUOTE_V6)?.grow(QUOTE_OFFSET_V6 - ETH)?;
-    let mut pkt = pkt.pull(QUOTE_OFFSET_V6 + SHORT_QUOTE_V6)?;
-    let quoted = folded(pkt.sum::<[u8; SHORT_QUOTE_V6]>(QUOTE_OFFSET_V6, 0)?);
-    icmp::error_v6(eth, addrs, error, quoted, pkt.at_mut(0)?);
+    let is_fragment = pkt.at::<Ipv6Hdr>(ETH)?.next_hdr == protocol::FRAGMENT;
+    let quote = SHORT_QUOTE_V6 + if is_fragment { FragmentHdr::LEN } else { 0 };
+    let pkt = pkt.resize(ETH + quote)?.grow(QUOTE_OFFSET_V6 - ETH)?;
+    let mut pkt = pkt.pull(QUOTE_OFFSET_V6 + quote)?;
+    let mut sum = pkt.sum::<[u8; SHORT_QUOTE_V6]>(QUOTE_OFFSET_V6, 0)?;
+    if is_fragment {
+        sum = pkt.sum::<[u8; FragmentHdr::LEN]>(QUOTE_OFFSET_V6 + SHORT_QUOTE_V6, sum)?;
+    }
+    icmp::error_v6(eth, addrs, error, (quote, folded(sum)), pkt.at_mut(0)?);
     Ok(pkt)
 }
 

@@ -6,7 +6,7 @@ use overlay_common::{
     DropReason, Ip16, MacAddr, copy,
     fast_path::FrameV4,
     fragment,
-    header::{Eth, Ports, ethertype, protocol},
+    header::{Eth, FragmentHdr, Header as _, Ports, ethertype, protocol},
     icmp,
     map::{ConnectionKey, Fdb},
     mark, tcp,
@@ -246,6 +246,13 @@ fn read_icmp(pkt: &Packet<'_>, key: &mut ConnectionKey, headers: &mut Headers) -
         let Some(ip) = pkt.copy::<Ipv6Hdr>(headers.ip()) else { return Ok(false) };
         (key.src, key.protocol) = (Ip16::v6(ip.dst_addr), ip.next_hdr);
         headers.transport = headers.ip + Ipv6Hdr::LEN as u16;
+        if ip.next_hdr == protocol::FRAGMENT {
+            let header = pkt.copy::<FragmentHdr>(headers.transport());
+            let Some(first) = header.filter(|header| !fragment::is_later_v6(header.offset)) else {
+                return Ok(false);
+            };
+            (key.protocol, headers.transport) = (first.next, headers.transport + FragmentHdr::LEN as u16);
+        }
         Ip16::v6(ip.src_addr)
     } else {
         let quoted = pkt.copy::<Ipv4Hdr>(headers.ip());

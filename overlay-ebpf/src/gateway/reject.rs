@@ -4,7 +4,7 @@ use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
     DropReason, Ip16, fragment,
     header::{Eth, ethertype, protocol},
-    icmp::{self, SHORT_QUOTE_V4, SHORT_QUOTE_V6},
+    icmp::{self, SHORT_QUOTE_V4},
     map::Net,
     reply::AddrPair,
 };
@@ -31,13 +31,13 @@ pub(super) fn reply(pkt: Packet<'_>, vni: u32, error: icmp::Error) -> Result<Pac
         let ends = AddrPair { from: net.and_then(Net::gateway_v4).unwrap_or(ip.dst_addr), to: ip.src_addr };
         return icmp_error::error_v4(pkt, &eth, ends, error);
     }
-    let ip = pkt.at::<Ipv6Hdr>(ETH)?;
-    let is_quotable = matches!(ip.next_hdr, protocol::TCP | protocol::UDP | protocol::SCTP)
-        || ip.next_hdr == protocol::ICMPV6
-            && kind(&pkt, ETH + Ipv6Hdr::LEN).is_some_and(|kind| !icmp::is_error_v6(kind));
-    if !is_quotable || pkt.len() < ETH + SHORT_QUOTE_V6 {
+    let (protocol, transport) = icmp_error::quotable_v6(&pkt).ok_or(DropReason::NotRouted)?;
+    let is_quotable = matches!(protocol, protocol::TCP | protocol::UDP | protocol::SCTP)
+        || protocol == protocol::ICMPV6 && kind(&pkt, transport).is_some_and(|kind| !icmp::is_error_v6(kind));
+    if !is_quotable || pkt.len() < transport + icmp::HEADER {
         return Err(DropReason::NotRouted);
     }
+    let ip = pkt.at::<Ipv6Hdr>(ETH)?;
     let from = net.and_then(Net::gateway_v6).unwrap_or(Ip16::v6(ip.dst_addr));
     let ends = AddrPair { from, to: Ip16::v6(ip.src_addr) };
     icmp_error::error_v6(pkt, &eth, ends, error)

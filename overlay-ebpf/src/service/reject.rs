@@ -37,9 +37,13 @@ const fn transport(is_v6: bool) -> usize {
 #[inline(always)]
 fn reply<'a>(pkt: Packet<'a>, tracking: &Tracking) -> Result<Packet<'a>, DropReason> {
     let (key, headers) = (tracking.key(), &tracking.headers);
+    let expected = match icmp_error::quotable_v6(&pkt) {
+        Some((_, offset)) if headers.is_v6() && key.protocol != protocol::TCP => offset,
+        _ => transport(headers.is_v6()),
+    };
     if headers.is_error()
         || headers.is_later_fragment()
-        || headers.transport() != transport(headers.is_v6())
+        || headers.transport() != expected
         || headers.flags & tcp::RST != 0
     {
         return Err(DropReason::NoBackend);

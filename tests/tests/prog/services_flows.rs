@@ -234,6 +234,30 @@ fn packet_quoted_in_an_icmp_error_is_translated() {
     assert_eq!(sent(&kernel, &error(&OWN, &SERVICE, &arrived)), error(&OWN, &REMOTE, &quoted));
 }
 
+/// The first fragment of an IPv6 datagram from the port under test.
+fn first_fragment_v6(to: &EndpointAddrs) -> Vec<u8> {
+    let packet = [vec![17, 0, 0, 1, 0, 0, 0, 9], datagram(1000, 2000, b"12345678")].concat();
+    eth(to.mac, OWN.mac, 0x86dd, &v6(OWN.v6, to.v6, IpNumber::IPV6_FRAGMENTATION_HEADER, &packet))
+}
+
+#[test]
+fn icmpv6_errors_quote_a_first_fragment_up_to_its_ports() {
+    let error = |from: &EndpointAddrs, kind: [u8; 2], about: &[u8]| {
+        let mut message = [&kind[..], &[0; 6], &about[ETH..ETH + 56]].concat();
+        let pseudo = [&from.v6.octets()[..], &OWN.v6.octets(), &[0, 0, 0, 64, 0, 0, 0, 58]].concat();
+        let sum = etherparse::checksum::Sum16BitWords::new().add_slice(&pseudo).add_slice(&message);
+        message.splice(2..4, sum.ones_complement().to_ne_bytes());
+        eth(OWN.mac, from.mac, 0x86dd, &v6(from.v6, OWN.v6, IpNumber::IPV6_ICMP, &message))
+    };
+    let request = first_fragment_v6(&SERVICE);
+    let mut kernel = kernel(&[]);
+    let rejected = kernel.run(Hook::FromContainer, &request).frame;
+    assert_eq!(rejected[ETH + 40..], error(&SERVICE, [1, 4], &request)[ETH + 40..]);
+    set_backends(&mut kernel, &[REMOTE]);
+    let arrived = sent(&kernel, &request);
+    assert_eq!(delivered(&kernel, &error(&REMOTE, [2, 0], &arrived)), error(&SERVICE, [2, 0], &request));
+}
+
 #[test]
 fn too_big_error_for_a_vip_quotes_the_original_packet() {
     let kernel = kernel(&[REMOTE]);
