@@ -8,7 +8,13 @@ mod iperf3;
 mod pktgen;
 mod profile;
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, bail};
+use aya::{
+    programs::loaded_programs,
+    sys::{Stats, enable_stats},
+};
 use overlay_lab::traffic::{Figures, Kind, Pair, Window};
 
 use crate::{
@@ -70,8 +76,24 @@ fn costs(mode: &dyn Mode, options: &Options) -> Result<Vec<(&'static str, f64)>>
         }
         costs.push((figure, windows.into_iter().fold(f64::INFINITY, f64::min)));
     }
+    if mode.name() == "ours" || mode.name() == "service" {
+        costs.push(("rr-programs", in_programs(&mut pair)?));
+    }
     if options.profile {
         profile::print(mode.name(), &mut pair)?;
     }
     Ok(costs)
+}
+
+/// The cost of a TCP round trip in the BPF programs and their helpers alone, by the kernel's run time statistics.
+fn in_programs(pair: &mut Pair) -> Result<f64> {
+    let _enabled = enable_stats(Stats::RunTime).context("cannot enable the statistics of BPF programs")?;
+    let spent = || loaded_programs().flatten().map(|program| program.run_time()).sum::<Duration>();
+    let mut cost = f64::INFINITY;
+    for _ in 0..WINDOWS {
+        let before = spent();
+        let figures = pair.window(Window::new(Kind::Rr, MILLIS))?;
+        cost = cost.min(spent().saturating_sub(before).as_secs_f64() * 1e9 / figures.count as f64);
+    }
+    Ok(cost)
 }

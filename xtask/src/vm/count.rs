@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The default modes, in the order of the table.
-const MODES: [&str; 15] = [
+const MODES: [&str; 16] = [
     "hosts",
     "routed",
     "redirect",
@@ -41,6 +41,7 @@ const MODES: [&str; 15] = [
     "docker",
     "ours",
     "netkit",
+    "service",
     "joined",
     "docker0",
     "egress",
@@ -83,6 +84,9 @@ struct Options {
     /// The load generator.
     #[arg(long, value_enum, default_value_t = Load::Own)]
     load: Load,
+    /// Count with this `overlay` binary, such as an earlier version's. Not for the modes with Docker.
+    #[arg(long, value_name = "FILE", conflicts_with = "accept")]
+    agent: Option<PathBuf>,
     /// Also show the instructions of a TCP round trip by symbol.
     #[arg(long)]
     profile: bool,
@@ -186,7 +190,10 @@ pub(crate) fn check_budget(total: &mut Count) -> Result<()> {
 /// The counts that have a budget.
 fn costs(counted: &BTreeMap<&'static str, Counts>) -> Costs {
     let operations = counted.iter().map(|(series, counts)| {
-        let ours = counts.figures.iter().filter(|((mode, _), _)| BUDGETED.contains(&mode.as_str()));
+        let ours = counts
+            .figures
+            .iter()
+            .filter(|((mode, figure), _)| BUDGETED.contains(&mode.as_str()) && figure != report::IN_PROGRAMS);
         let named = ours.map(|((mode, figure), count)| (format!("{mode} {figure}"), *count)).collect();
         ((*series).to_owned(), named)
     });
@@ -228,7 +235,8 @@ fn count_on(series: &'static str, modes: &[&str], program: &Path, options: &Opti
         let (image, disk) = engines::machine(&kernel, program, &command, modes.contains(&"swarm"))?;
         (image, Some(disk))
     } else {
-        let files = [("overlay", project::overlay(false)), ("paths", program.to_owned())];
+        let overlay = options.agent.clone().unwrap_or_else(|| project::overlay(false));
+        let files = [("overlay", overlay), ("paths", program.to_owned())];
         let encrypts = modes.iter().any(|mode| ENCRYPTED.contains(mode));
         let (ciphers, wg): (&[&str], &[&str]) = if encrypts { (&CIPHERS, &["wg"]) } else { (&[], &[]) };
         let ghash: &[&str] = if encrypts && kernel.has_module(GHASH)? { &[GHASH] } else { &[] };

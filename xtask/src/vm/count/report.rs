@@ -7,9 +7,13 @@ use serde_json::{Value, json};
 use super::super::kernel::{Kernel, NEWEST};
 use crate::ui;
 
+/// The figure for the part of a round trip that our programs and their helpers take.
+pub(super) const IN_PROGRAMS: &str = "rr-programs";
+
 /// The figures, and their headings.
-const FIGURES: [(&str, &str); 5] = [
+const FIGURES: [(&str, &str); 6] = [
     ("rr", "TCP round trip"),
+    (IN_PROGRAMS, "of it in our programs"),
     ("udp-rr", "UDP round trip"),
     ("crr", "connect, request, close"),
     ("stream", "64 KiB of a stream"),
