@@ -120,14 +120,20 @@ pub(crate) fn fdb(network: Network<'_>, mac: MacAddr) -> Result<Fdb, DropReason>
 /// Like `fdb`, for a `MacAddr::word`.
 #[inline(always)]
 pub(crate) fn fdb_of_word(network: Network<'_>, mac: u64) -> Result<Fdb, DropReason> {
+    Fdb::from_word(fdb_word(network, mac)).ok_or(DropReason::UnknownMac)
+}
+
+/// The word of an FDB entry; 0 if there is none. A `Result` would leave it undefined on a miss, and the compiler may
+/// compute with it regardless, which the verifier rejects.
+#[inline(always)]
+fn fdb_word(network: Network<'_>, mac: u64) -> u64 {
     if let Some(slot) = network.slice.slot_of_word(mac)
         && let Some(fdb) = slot_of(slot)
     {
-        return Ok(fdb);
+        return fdb.word();
     }
     // SAFETY: as in `port`.
-    let found = unsafe { FDB.get(FdbKey::new(network.vni, MacAddr::from_word(mac))) };
-    found.and_then(|fdb| Fdb::from_word(fdb.word())).ok_or(DropReason::UnknownMac)
+    unsafe { FDB.get(FdbKey::new(network.vni, MacAddr::from_word(mac))) }.map_or(0, |fdb| fdb.word())
 }
 
 /// Reads a slot of `FDB_V4`; `None` if it is empty.
