@@ -66,12 +66,15 @@ map_type! {
         /// `Progress::NEW` or one of the following constants.
         pub state: u8,
         /// For the original and the reply direction: `tcp::FIN` if it has sent one. In the state `RESET`, `tcp::ACK`
-        /// if it has sent anything since.
+        /// if it has sent anything since. The original's top two bits count unanswered SYNs, at most one a second.
         pub sent: [u8; 2],
         /// 1 or 2 if the last data or FIN of the original or the reply direction has got no reply; else 0.
         pub awaiting: u8,
     } size 8, align 4
 }
+
+/// The unit of the count of SYNs in `Progress::sent`.
+const SYN_COUNT: u8 = 0x40;
 
 /// What the state machine needs to know of a packet.
 #[derive(Clone, Copy, Debug)]
@@ -106,6 +109,11 @@ impl Progress {
     #[inline(always)]
     pub const fn advance(&mut self, segment: Segment, is_picked_up: bool, now: Seconds) {
         let Segment { protocol, flags, is_reply } = segment;
+        if is_reply {
+            self.sent[0] &= SYN_COUNT - 1;
+        } else if self.state == Self::ESTABLISHED && tcp::is_syn(flags) && self.unanswered_syns() < 2 {
+            self.sent[0] += SYN_COUNT * (self.unanswered_syns() == 0 || now.0 != self.seen.0) as u8;
+        }
         self.seen = now;
         if flags & tcp::RST != 0 {
             (self.state, self.sent) = (Self::RESET, [0; 2]);
@@ -134,6 +142,21 @@ impl Progress {
         } else if self.awaiting != 1 + is_reply as u8 {
             self.awaiting = 0;
         }
+    }
+
+    #[inline(always)]
+    const fn unanswered_syns(self) -> u8 {
+        self.sent[0] / SYN_COUNT
+    }
+
+    /// Whether a SYN may give the connection another backend. An established one keeps it for as long as it answers,
+    /// even if it has left the service: the SYN may be forged, or part of a scan.
+    #[inline(always)]
+    pub const fn may_reopen(self, now: Seconds) -> bool {
+        let idle = self.idle(now).0;
+        self.state != Self::ESTABLISHED
+            || self.unanswered_syns() >= 2 && idle >= 1
+            || self.awaiting == 1 && idle >= 2
     }
 
     /// Whether the connection is closed or reset.
@@ -213,6 +236,19 @@ mod tests {
         assert_eq!(after_handshake(&[(false, FIN | ACK), (true, ACK)]), T.half_closed);
         assert_eq!(after_handshake(&[(false, FIN | ACK), (true, FIN | ACK), (false, ACK)]), T.closed);
         assert_eq!(after_handshake(&[(true, RST), (false, PSH | ACK), (false, PSH | ACK)]), T.closed);
+    }
+
+    #[test]
+    fn a_syn_reopens_an_established_connection_only_if_its_backend_is_silent() {
+        let mut progress = Progress { state: Progress::ESTABLISHED, ..Progress::new(Seconds(0)) };
+        let mut may_reopen_after = |is_reply, flags, at| {
+            progress.advance(Segment { protocol: protocol::TCP, flags, is_reply }, false, Seconds(at));
+            progress.may_reopen(Seconds(at + 2))
+        };
+        assert!(!may_reopen_after(false, SYN, 10) && !may_reopen_after(false, SYN, 10));
+        assert!(!may_reopen_after(true, ACK, 10) && !may_reopen_after(false, SYN, 11));
+        assert!(may_reopen_after(false, SYN, 12));
+        assert!(!may_reopen_after(true, ACK, 12) && may_reopen_after(false, PSH | ACK, 12));
     }
 
     #[test]

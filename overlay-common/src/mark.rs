@@ -87,6 +87,12 @@ pub const fn needs_return_path(mark: u32) -> bool {
     matches!(firewall(mark), PUBLISHED..=ROUTED)
 }
 
+/// Whether a packet has the mark `ANCHOR`. It has passed the host's firewall, whose rules may have set further bits.
+#[inline(always)]
+pub const fn is_anchor(mark: u32) -> bool {
+    mark & (FIREWALL_MASK | ANCHOR) == ANCHOR
+}
+
 /// The destination encoded in the mark of an encapsulated frame or a multicast copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VtepMark {

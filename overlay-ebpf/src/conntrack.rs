@@ -96,13 +96,13 @@ pub(crate) fn may_be_tracked(pkt: &Packet<'_>, flow: &Flow, fdb: Fdb) -> bool {
 /// Whether a packet to an endpoint's own address may have, or take, the tuple that a flow to a VIP was translated to.
 #[inline(always)]
 pub(crate) fn may_clash(pkt: &Packet<'_>, flow: &Flow) -> bool {
-    match flow.protocol {
-        protocol::TCP => is_syn_or_reset(pkt, flow) || maps::port_tracking(pkt.ifindex()).has_moved != 0,
-        protocol::UDP | protocol::SCTP | protocol::ICMP | protocol::ICMPV6 => {
-            maps::port_tracking(pkt.ifindex()).is_client != 0
+    let port = maps::port_tracking(pkt.ifindex());
+    port.has_direct != 0
+        || match flow.protocol {
+            protocol::TCP => is_syn_or_reset(pkt, flow),
+            protocol::UDP | protocol::SCTP | protocol::ICMP | protocol::ICMPV6 => port.is_client != 0,
+            _ => false,
         }
-        _ => false,
-    }
 }
 
 #[inline(always)]

@@ -1,6 +1,6 @@
 //! The fast path, which most packets take: a few word comparisons replace parsing each header.
 //!
-//! It drops nothing. Any packet that is unusual or misses a lookup goes untouched to the general path. For the packets
+//! It drops nothing. Any packet that is unusual or misses a lookup goes untouched to the slow path. For the packets
 //! that it handles, the result is the same as there.
 
 use aya_ebpf::Global;
@@ -22,7 +22,7 @@ use crate::{
     packet::{Family, Packet},
 };
 
-/// 0 sends every packet along the general path, so that tests can compare the two. Set at load time.
+/// 0 sends every packet along the slow path, so that tests can compare the two. Set at load time.
 #[unsafe(no_mangle)]
 static FAST_PATH: Global<u32> = Global::new(1);
 
@@ -42,7 +42,7 @@ pub(crate) fn decide(
             return None;
         }
         match fdb.delivery() {
-            Fdb::GATEWAY => return gateway::route_fast(pkt, port.vni(), flow, fdb, local),
+            Fdb::GATEWAY => return gateway::route_fast(pkt, port.vni(), flow, local),
             Fdb::PEER if local && fdb.to() != pkt.ifindex() => return Some((port.vni(), fdb)),
             Fdb::UNDERLAY if fdb.flags() & Fdb::ENCRYPTED == 0 => {}
             _ => return None,
@@ -99,7 +99,7 @@ pub(crate) struct Received {
     pub(crate) fdb: Fdb,
 }
 
-/// Classifies a packet from the underlay; `None` if it needs the general path. `DECRYPTED`: it arrived through WireGuard.
+/// Classifies a packet from the underlay; `None` if it needs the slow path. `DECRYPTED`: it arrived through WireGuard.
 #[inline(always)]
 pub(crate) fn received<const DECRYPTED: bool>(pkt: &Packet<'_>) -> Option<Received> {
     if FAST_PATH.load() == 0 || !pkt.is_for_host() || pkt.has_vlan_tag() {

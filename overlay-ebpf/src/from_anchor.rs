@@ -22,7 +22,7 @@ use crate::{
 #[inline(always)]
 pub(crate) fn run(ctx: &TcContext) -> Result<Verdict, Dropped> {
     let mut pkt = Packet::new(ctx);
-    if pkt.mark() != mark::ANCHOR {
+    if !mark::is_anchor(pkt.mark()) {
         return Err(Dropped::without_vni(DropReason::ForgedAnchor));
     }
     let vni = pkt.priority();

@@ -1,6 +1,6 @@
 //! The one place where packets leave an endpoint: parse, check, decide, rewrite, forward.
 //!
-//! Checking and deciding each have a fast variant for common packets, in `fast_path`, and a general one. Neither
+//! Checking and deciding each have a fast variant for common packets, in `fast_path`, and a slow one. Neither
 //! changes the packet before its decision is final.
 
 mod check;
@@ -63,13 +63,13 @@ fn frame(pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
     let (decision, flow) = if let Some((mac, flow)) = fast_path::check(&pkt, port) {
         match fast_path::decide(&pkt, port, mac, &flow, true) {
             Some((vni, fdb)) => (Decision::Forward(vni, fdb), flow),
-            None => (decide::general(&pkt, port, &flow)?, flow),
+            None => (decide::slow_path(&pkt, port, &flow)?, flow),
         }
     } else {
         let outcome = stage::result(check::frame(pkt.skb()))?;
         let flow = maps::context()?.flow;
         let decision = match outcome {
-            CHECKED => decide::general(&pkt, port, &flow)?,
+            CHECKED => decide::slow_path(&pkt, port, &flow)?,
             REPLY => Decision::Reply,
             UNKNOWN_NEIGH => Decision::FloodRequest,
             _ => return Err(DropReason::KernelRefused),

@@ -1,11 +1,11 @@
 //! Frames from the underlay: checks that the sending VTEP belongs to the network, decapsulates, and delivers.
 
-mod general;
+mod slow_path;
 
 use aya_ebpf::programs::TcContext;
 use overlay_common::{Counter, DropReason, map::Fdb};
 
-use self::general::{DELIVER, DELIVER_UNPARSED, FLOOD_REQUEST, PASS, PROBE, REDIRECTED, REPLICATE};
+use self::slow_path::{DELIVER, DELIVER_UNPARSED, FLOOD_REQUEST, PASS, PROBE, REDIRECTED, REPLICATE};
 use crate::{Dropped, Verdict, deliver, fast_path, maps, multicast, outer, packet::Packet, stage};
 
 #[inline(always)]
@@ -46,9 +46,9 @@ fn receive<const DECRYPTED: bool>(pkt: Packet<'_>) -> Result<Verdict, Dropped> {
         let dropped = |reason| Dropped { vni: to.vni, reason };
         return deliver(fast_path::decapsulate(pkt, &to).map_err(dropped)?, to.fdb, true).map_err(dropped);
     }
-    let mut outcome = if DECRYPTED { general::decrypted(pkt.skb()) } else { general::plain(pkt.skb()) };
+    let mut outcome = if DECRYPTED { slow_path::decrypted(pkt.skb()) } else { slow_path::plain(pkt.skb()) };
     if !DECRYPTED && outcome == PROBE {
-        outcome = general::path_probe(pkt.skb());
+        outcome = slow_path::path_probe(pkt.skb());
     }
     if outcome == PASS {
         return Ok(Verdict::Pass);

@@ -150,8 +150,6 @@ pub struct Net {
     pub gateway_v4: Option<Ipv4Addr>,
     /// The IPv6 gateway, which is the source of ICMPv6 "packet too big" errors.
     pub gateway_v6: Option<Ipv6Addr>,
-    /// Whether a published port forwards into the network.
-    pub published: bool,
 }
 
 /// The VTEP of another node.

@@ -110,6 +110,8 @@ impl Connection {
     pub const PICKED_UP: u16 = 1 << 5;
     /// Not a connection, and without a twin: reserves the reply tuple of an untranslated TCP connection.
     pub const RESERVATION: u16 = 1 << 6;
+    /// With `RETURN_PATH`: the client is in another node's pod CIDR, so the fast path would route replies to it directly.
+    pub const FROM_POD: u16 = 1 << 7;
 
     /// Whether any of these flags is set.
     #[inline(always)]
@@ -217,8 +219,9 @@ map_type! {
     pub struct PortTracking {
         /// The endpoint has had a translated flow as a client.
         pub is_client: u8,
-        /// One such flow was addressed to a backend directly, and got another source port.
-        pub has_moved: u8,
+        /// The port has had a connection whose outbound packets look like any on the fast path: a direct one with
+        /// another source port, or one with `Connection::FROM_POD`.
+        pub has_direct: u8,
         /// The port has had a flow of an external client.
         pub has_external: u8,
         pad: [u8; 5],
@@ -227,7 +230,7 @@ map_type! {
 
 impl PortTracking {
     /// A port that has had no entries.
-    pub const NONE: Self = Self { is_client: 0, has_moved: 0, has_external: 0, pad: [0; 5] };
+    pub const NONE: Self = Self { is_client: 0, has_direct: 0, has_external: 0, pad: [0; 5] };
 
     /// A port's slot. Ports may share one, which only costs extra lookups.
     #[inline(always)]
@@ -241,6 +244,9 @@ impl PortTracking {
         if original.has(Connection::EXTERNAL) && self.has_external == 0 {
             self.has_external = 1;
         }
+        if original.has(Connection::FROM_POD) {
+            self.has_direct = 1;
+        }
         if original.has(Connection::RETURN_PATH | Connection::RESERVATION) {
             return;
         }
@@ -248,7 +254,7 @@ impl PortTracking {
             self.is_client = 1;
         }
         if !original.has(Connection::SERVICE) {
-            self.has_moved = 1;
+            self.has_direct = 1;
         }
     }
 }

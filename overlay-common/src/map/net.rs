@@ -8,7 +8,7 @@ use crate::Ip16;
 map_type! {
     /// The value of `NETS`, whose key is a VNI in host order.
     pub struct Net {
-        /// Bits of `Net::ENCRYPTED`, `PUBLISHED`.
+        /// Bits of `Net::ENCRYPTED`.
         pub flags: u32,
         /// First address of the network's first IPv4 subnet, as a number in host order.
         pub subnet: u32,
@@ -29,8 +29,6 @@ map_type! {
 impl Net {
     /// Flag: the network's frames must be encrypted on the underlay.
     pub const ENCRYPTED: u32 = 1;
-    /// Flag: the network has published ports.
-    pub const PUBLISHED: u32 = 2;
 
     /// A network without a subnet, without a slice and without a gateway.
     pub const fn new(flags: u32) -> Self {

@@ -109,12 +109,11 @@ impl Tracking {
         if self.headers.is_error() {
             return Ok(TRACKED);
         }
-        // A SYN does not end an open connection: it may be forged, or part of a scan.
         if tcp::is_syn(flags) && original.progress.is_closing() {
             return Ok(UNKNOWN);
         }
         let is_due = if protocol == protocol::TCP {
-            tcp::is_syn(flags)
+            tcp::is_syn(flags) && original.progress.may_reopen(self.now)
         } else {
             original.generation != config.generation
         };

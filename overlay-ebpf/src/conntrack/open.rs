@@ -3,7 +3,7 @@
 use overlay_common::{
     DropReason,
     conntrack::{Progress, Seconds, Segment},
-    copy,
+    copy, entropy,
     header::protocol,
     map::{Connection, ConntrackConfig},
     mark, tcp,
@@ -15,12 +15,11 @@ use super::{
 };
 use crate::{
     context::Context,
-    helpers,
     maps::{self, Added},
     stage::{self, DONE, Outcome, Skb},
 };
 
-/// How many source ports are tried: the client's own, then random ones.
+/// How many source ports are tried: the client's own, then pseudo-random ones.
 const ATTEMPTS: u64 = 32;
 /// From this attempt on, a port is taken from a flow that is not assured, so that a flood cannot hold them all.
 const FIRST_EVICTING: u64 = 24;
@@ -66,6 +65,7 @@ extern "C" fn prepare(skb: Skb, kind: u64) -> Outcome {
         let (mut flags, segment) = (kind as u16, tracking.segment());
         let is_mid_stream = segment.protocol == protocol::TCP && !tcp::is_syn(segment.flags);
         let opens = match flags {
+            _ if tracking.is_echo_reply() => false,
             Connection::SERVICE => true,
             0 if segment.protocol == protocol::TCP => !is_mid_stream || segment.flags & tcp::RST != 0,
             0 => maps::port_tracking(pkt.ifindex()).is_client != 0,
@@ -99,6 +99,10 @@ extern "C" fn prepare(skb: Skb, kind: u64) -> Outcome {
                 copy(&mut entry.src, &key.dst);
                 entry.flags |= Connection::HAIRPIN;
             }
+        } else if entry.has(Connection::RETURN_PATH)
+            && maps::route(maps::port(key.ifindex)?.vni(), key.src).is_some_and(|route| route.pod_mask != 0)
+        {
+            entry.flags |= Connection::FROM_POD;
         }
         Ok(DONE)
     })
@@ -125,7 +129,9 @@ extern "C" fn release(attempt: u64) -> Outcome {
         let tracking = &mut context.tracking;
         let (this, twin) = tracking.packet.both();
         if attempt != 0 {
-            let port = FIRST_PORT + helpers::random() % (0x1_0000 - FIRST_PORT);
+            // Not a random number: two CPUs that open the same flow must agree.
+            let hash = this.key.hash() ^ this.key.via.word() ^ attempt << 48;
+            let port = FIRST_PORT + entropy::pick_index(0x1_0000 - FIRST_PORT, hash);
             this.entry.src_port = (port as u16).to_be_bytes();
         }
         this.entry.set_id(&this.key);
@@ -191,6 +197,12 @@ impl Tracking {
     #[inline(always)]
     const fn segment(&self) -> Segment {
         Segment { protocol: self.key().protocol, flags: self.headers.flags, is_reply: false }
+    }
+
+    #[inline(always)]
+    const fn is_echo_reply(&self) -> bool {
+        let key = self.key();
+        matches!(key.protocol, protocol::ICMP | protocol::ICMPV6) && u16::from_ne_bytes(key.dst_port) != 0
     }
 
     /// Whether the entry in `holder` gives its key to the new connection.

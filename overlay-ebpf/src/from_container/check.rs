@@ -1,4 +1,4 @@
-//! The general parser and anti-spoofing checks for frames from an endpoint.
+//! The slow path's parser and anti-spoofing checks for frames from an endpoint.
 
 use overlay_common::{
     DropReason, Ip16,

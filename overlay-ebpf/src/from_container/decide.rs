@@ -1,4 +1,4 @@
-//! The general forwarding decision for a checked frame: connection table, service, route and path MTU. Only then is
+//! The slow path's forwarding decision for a checked frame: connection table, service, route and path MTU. Only then is
 //! the frame rewritten, so an ICMP error quotes it as it was sent.
 
 use overlay_common::{
@@ -26,7 +26,7 @@ const TOO_BIG: Outcome = -2;
 
 /// Decides about a frame, and rewrites it accordingly.
 #[inline(always)]
-pub(super) fn general(pkt: &Packet<'_>, port: &Port, flow: &Flow) -> Result<Decision, DropReason> {
+pub(super) fn slow_path(pkt: &Packet<'_>, port: &Port, flow: &Flow) -> Result<Decision, DropReason> {
     let mac = pkt.at::<Eth>(0)?.dst;
     let fdb = if mac.is_multicast() {
         let Some(to) = mark::parse_copy(pkt.mark()) else { return Ok(Decision::Replicate) };

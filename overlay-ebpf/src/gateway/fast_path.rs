@@ -3,7 +3,7 @@
 use overlay_common::{
     Counter, DropReason, MacAddr,
     header::Eth,
-    map::{Fdb, Net, pod_mac},
+    map::{Fdb, pod_mac},
     mark,
 };
 
@@ -16,22 +16,15 @@ use crate::{
     stage::{self, DONE, Outcome, Skb},
 };
 
-/// The packet is unchanged and needs the general path.
-const GENERAL: Outcome = -2;
+/// The packet is unchanged and needs the slow path.
+const SLOW_PATH: Outcome = -2;
 
-/// Routes a fast-path packet addressed to the FDB entry `gateway`. Returns the next hop's VNI and FDB entry, for which
+/// Routes a fast-path packet addressed to the gateway. Returns the next hop's VNI and FDB entry, for which
 /// the packet has then been rewritten. Without `local`, only to other nodes.
 #[inline(always)]
-pub(crate) fn route_fast(
-    pkt: &Packet<'_>,
-    vni: u32,
-    flow: &Flow,
-    gateway: Fdb,
-    local: bool,
-) -> Option<(u32, Fdb)> {
+pub(crate) fn route_fast(pkt: &Packet<'_>, vni: u32, flow: &Flow, local: bool) -> Option<(u32, Fdb)> {
     maps::context().ok()?.flow = *flow;
-    let has_vips = gateway.flags() & Fdb::SERVICES;
-    if forward(pkt.skb(), u64::from(vni), u64::from(has_vips), u64::from(local)) != DONE {
+    if forward(pkt.skb(), u64::from(vni), u64::from(local)) != DONE {
         return None;
     }
     maps::context().ok().map(|context| (context.hop.vni, context.hop.fdb))
@@ -39,19 +32,17 @@ pub(crate) fn route_fast(
 
 #[unsafe(export_name = "gateway_fast")]
 #[inline(never)]
-extern "C" fn forward(skb: Skb, vni: u64, has_vips: u64, local: u64) -> Outcome {
+extern "C" fn forward(skb: Skb, vni: u64, local: u64) -> Outcome {
     stage::run(skb, |pkt, Context { flow, hop, .. }| {
-        if decide(&pkt, flow, vni as u32, has_vips != 0, hop).is_none()
-            || hop.fdb.delivery() == Fdb::PEER && local == 0
-        {
-            return Ok(GENERAL);
+        if decide(&pkt, flow, vni as u32, hop).is_none() || hop.fdb.delivery() == Fdb::PEER && local == 0 {
+            return Ok(SLOW_PATH);
         }
         rewrite(pkt, flow, hop)
     })
 }
 
 #[inline(always)]
-fn decide(pkt: &Packet<'_>, flow: &Flow, vni: u32, has_vips: bool, hop: &mut Hop) -> Option<()> {
+fn decide(pkt: &Packet<'_>, flow: &Flow, vni: u32, hop: &mut Hop) -> Option<()> {
     let (to, ttl) = destination(pkt).ok()?;
     let route = maps::route(vni, to).filter(|_| ttl > 1)?;
     let network = Network::of_route(route);
@@ -61,7 +52,7 @@ fn decide(pkt: &Packet<'_>, flow: &Flow, vni: u32, has_vips: bool, hop: &mut Hop
             return None;
         }
         (pod_mac(route.next.word(), route.pod_mask, to), maps::fdb(network, route.next).ok()?)
-    } else if has_vips && maps::net(vni)?.flags & Net::PUBLISHED != 0 {
+    } else if maps::port_tracking(pkt.ifindex()).has_external != 0 {
         // It may be a reply to an external client, which must take the return path.
         return None;
     } else {

@@ -44,10 +44,11 @@ pub(crate) fn route(
         to = connection.dst;
     }
     let mut network = maps::network(hop.vni)?;
-    let (mut pod_mask, mut mtu) = (0, 0);
+    let (mut pod_mask, mut mtu, mut is_neighbour) = (0, 0, false);
     hop.dst = if let Some(connection) = connection.filter(|found| found.has(Connection::RETURN_PATH)) {
         connection.mac.word()
     } else if let Ok(found) = maps::neigh(network, to) {
+        is_neighbour = true;
         found.0.word()
     } else {
         let Some(route) = maps::route(hop.vni, to) else { return Ok(NO_ROUTE) };
@@ -70,7 +71,11 @@ pub(crate) fn route(
     // The host where an external client entered may have left the cluster.
     hop.fdb = maps::fdb_of_word(network, hop.dst).unwrap_or(Fdb::NONE);
     // The receiver identifies external clients and their return path by the source MAC.
-    if pod_mask != 0 || mark::needs_return_path(pkt.mark()) {
+    let is_in_pod_cidr = || maps::route(hop.vni, to).is_some_and(|route| route.pod_mask != 0);
+    if pod_mask != 0
+        || is_neighbour && hop.fdb.delivery() == Fdb::UNDERLAY && is_in_pod_cidr()
+        || mark::needs_return_path(pkt.mark())
+    {
         hop.src = 0;
     }
     (hop.dst, hop.is_routed) = (pod_mac(hop.dst, pod_mask, to), true);

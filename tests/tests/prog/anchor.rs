@@ -148,7 +148,8 @@ fn packet_is_dropped_without_an_anchor_for_its_family() {
 #[test]
 fn frame_from_the_anchor_is_delivered_only_with_the_mark() {
     let kernel = with_anchor();
-    let ours = Meta { mark: mark::ANCHOR, priority: VNI, ..Meta::default() };
+    // The host's firewall may set bits of its own.
+    let ours = Meta { mark: mark::ANCHOR | 0x10, priority: VNI, ..Meta::default() };
     for frame in each_kind(&REMOTE, &LOCAL) {
         let outcome = kernel.run_with(Hook::FromAnchor, &frame, ours);
         let counted = BTreeMap::from([(Event::Count(Counter::FromUnderlay.name()), 1)]);
@@ -161,7 +162,7 @@ fn frame_from_the_anchor_is_delivered_only_with_the_mark() {
         assert_eq!(outcome.verdict, Verdict::Drop);
         outcome.deltas.into_keys().collect::<Vec<_>>()
     };
-    for mark in [0, 1, mark::to_vtep(0), mark::ANCHOR + 1] {
+    for mark in [0, 1, mark::to_vtep(0), mark::ANCHOR - 1, u32::MAX] {
         let forged = Event::Drop(0, DropReason::ForgedAnchor.name());
         assert_eq!(dropped(Meta { mark, ..ours }, &frame), [forged], "{mark:x}");
     }

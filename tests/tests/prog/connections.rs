@@ -214,7 +214,12 @@ fn a_udp_flow_stays_with_a_draining_backend_and_leaves_a_removed_one() {
         kernel.redirects(Hook::FromContainer, &request, Counter::ToLocal),
         udp(&OWN, &LOCAL, (1000, 53))
     );
-    assert_eq!(sent(&kernel, &tcp(&OWN, &SERVICE, (1000, 80), "A")), tcp(&OWN, &REMOTE, (1000, 80), "A"));
+    for flags in ["S", "A"] {
+        assert_eq!(
+            sent(&kernel, &tcp(&OWN, &SERVICE, (1000, 80), flags)),
+            tcp(&OWN, &REMOTE, (1000, 80), flags)
+        );
+    }
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(crate) fn kernel(backends: &[EndpointAddrs], is_host: bool) -> Kernel {
     kernel.set_fdb(VNI, OWN.mac, Fdb::local(DEVICE).with_flags(Fdb::SERVICES | Fdb::PUBLISHED | host));
     kernel.set_fdb(VNI, GATEWAY.mac, Fdb::gateway());
     let gateways = (Some(GATEWAY.v4), Some(GATEWAY.v6));
-    kernel.nets.insert(VNI, Net::new(Net::PUBLISHED).with_gateways(gateways.0, gateways.1), 0).expect("NETS");
+    kernel.nets.insert(VNI, Net::new(0).with_gateways(gateways.0, gateways.1), 0).expect("NETS");
     kernel
 }
 

@@ -156,6 +156,18 @@ fn client_keeps_its_backend_until_affinity_expires_or_the_backend_goes() {
 }
 
 #[test]
+fn every_reply_to_a_pod_that_a_host_forwarded_returns_through_that_host() {
+    let kernel = kernel(false);
+    let forwarded = EndpointAddrs { mac: HOST.mac, ..pod(9) };
+    let next_hop = |port, flags| {
+        read(&kernel.run(Hook::FromContainer, &tcp(&OWN, &via_gateway(pod(9)), (80, port), flags)).frame)
+            .inner[5]
+    };
+    delivered(&kernel, &tcp(&forwarded, &OWN, (1000, 80), "S"));
+    assert_eq!([next_hop(1000, "SA"), next_hop(1000, "A"), next_hop(2000, "A")], [2, 2, 9]);
+}
+
+#[test]
 fn a_shared_address_is_a_vip_only_for_its_ports() {
     let mut kernel = kernel(false);
     set_backends(&mut kernel, &[via_gateway(pod(3))], INTERNAL, 0);

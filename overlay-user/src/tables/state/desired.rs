@@ -134,12 +134,7 @@ impl State {
         let vteps = self.remote_nodes(cluster, underlay.vteps);
         Tables {
             node: Some(node),
-            nets: nets
-                .map(|network| {
-                    let published = self.published.contains(&network.name);
-                    (network.vni, Net { published, ..net(network, underlay.wireguard.active) })
-                })
-                .collect(),
+            nets: nets.map(|network| (network.vni, net(network, underlay.wireguard.active))).collect(),
             vteps: vteps
                 .map(|node| {
                     let vtep = destination_vtep(underlay, node);
@@ -174,7 +169,6 @@ fn net(network: &Network, wireguard: Option<Ifindex>) -> Net {
         subnet,
         gateway_v4: gateways().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         gateway_v6: gateways().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
-        published: false,
     }
 }
 

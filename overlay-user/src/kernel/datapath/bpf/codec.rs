@@ -42,8 +42,7 @@ pub(super) fn decode_node(config: map::NodeConfig) -> Option<NodeEntry> {
 
 /// Encodes a network. `slice` is its range of `FDB_V4`.
 pub(super) fn net(net: &Net, slice: Slice) -> map::Net {
-    let encrypted = if net.encrypted { map::Net::ENCRYPTED } else { 0 };
-    let flags = encrypted | if net.published { map::Net::PUBLISHED } else { 0 };
+    let flags = if net.encrypted { map::Net::ENCRYPTED } else { 0 };
     let wireguard = net.wireguard.map_or(0, |ifindex| ifindex.0);
     let mut value =
         map::Net::new(flags).with_gateways(net.gateway_v4, net.gateway_v6).with_wireguard(wireguard);
@@ -62,7 +61,6 @@ pub(super) fn decode_net(net: map::Net) -> Net {
         subnet,
         gateway_v4: net.gateway_v4().map(Ipv4Addr::from),
         gateway_v6: net.gateway_v6().map(Ip16::octets).map(Ipv6Addr::from),
-        published: net.flags & map::Net::PUBLISHED != 0,
     }
 }
 
@@ -212,12 +210,12 @@ mod tests {
         let (v4, v6) = (Ipv4Addr::new(10, 1, 0, 254), Ipv6Addr::new(0xfd00, 1, 0, 0, 0, 0, 0, 0xfe));
         let subnet = Ipv4Net::new_assert(Ipv4Addr::new(10, 1, 0, 0), 24);
         let slice = Slice { base: 1, len: 2, offset: 3 };
-        for (gateway_v4, gateway_v6, published) in
-            [(None, None, false), (Some(v4), None, true), (None, Some(v6), false), (Some(v4), Some(v6), true)]
+        for (gateway_v4, gateway_v6) in
+            [(None, None), (Some(v4), None), (None, Some(v6)), (Some(v4), Some(v6))]
         {
             for (encrypted, subnet) in [(false, None), (true, Some(subnet))] {
                 let wireguard = encrypted.then_some(Ifindex(7));
-                let desired = Net { encrypted, wireguard, subnet, gateway_v4, gateway_v6, published };
+                let desired = Net { encrypted, wireguard, subnet, gateway_v4, gateway_v6 };
                 let written = net(&desired, slice);
                 assert_eq!((decode_net(written), written.slice), (desired, slice));
             }

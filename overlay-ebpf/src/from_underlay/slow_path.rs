@@ -1,4 +1,4 @@
-//! The general path for frames from the underlay: parses the outer headers, checks the sender, and decapsulates.
+//! The slow path for frames from the underlay: parses the outer headers, checks the sender, and decapsulates.
 
 use network_types::{
     ip::{Ipv4Hdr, Ipv6Hdr},
