@@ -150,7 +150,7 @@ impl Connection {
     /// The index of the connection's class in `ConntrackUsage`.
     #[inline(always)]
     pub const fn class(&self) -> usize {
-        (self.flags / Self::EXTERNAL & 1) as usize
+        ((self.flags / Self::EXTERNAL) & 1) as usize
     }
 
     /// Whether an original entry or a reservation has timed out.

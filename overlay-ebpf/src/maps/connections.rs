@@ -101,6 +101,7 @@ impl Added {
     }
 }
 
+#[expect(clippy::needless_borrows_for_generic_args, reason = "a key passed by value is copied to the stack")]
 impl Slot {
     /// Looks up the key and copies its entry. `has_external`: the port has had flows of external clients.
     #[inline(always)]
