@@ -61,7 +61,7 @@ impl Tables {
         }
     }
 
-    /// Leaves a VIP of a pod network to the host if the host has that address, as it does for NodeLocal DNSCache.
+    /// Leaves a VIP of a pod network to the host if the host has that address, as for a node-local DNS cache.
     pub(super) fn remove_local_vips(&mut self, cluster: &Cluster, underlay: &Underlay) {
         for network in cluster.pod_cidrs.keys().filter_map(|name| cluster.networks.get(name)) {
             for key in underlay.local_ips.iter().map(|ip| (network.vni, *ip)) {
