@@ -27,6 +27,9 @@ const BATCH: u64 = 2048;
 const OUTBOUND: u64 = 128;
 /// A timed run continues until this many frames, so that coverage does not depend on the load of the machine.
 const MIN_FRAMES: u64 = 500_000;
+/// A sequence of frames ends when it has taken this long, which only a stalled machine does. Until then the programs'
+/// clock, which counts whole seconds, has advanced by at most one, and nothing has expired.
+pub(crate) const MAX_SCENARIO: Duration = Duration::from_millis(900);
 /// Maximum number of host pairs. Each has five namespaces.
 const MAX_LANES: usize = 8;
 /// A run stops early after this many mismatches.

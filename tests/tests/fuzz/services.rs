@@ -1,10 +1,11 @@
 //! Fuzzing of services: packets from containers to VIPs, and their replies.
 //!
 //! The kernel has no equivalent, so a pure `model` is the oracle: it predicts the output bytes and the rejections. The
-//! programs run on single frames (`rig`). A `scenario` is a sequence of hundreds of frames that starts with empty flow
-//! tables. The `traffic` depends on the seed and on the existing flows.
+//! programs run on single frames (`rig`). A `scenario` is a sequence of hundreds of frames that starts with an empty
+//! connection table. The `traffic` depends on the seed and on the existing flows.
 
 mod checksums;
+mod connection;
 mod draft;
 mod fixture;
 mod model;
@@ -47,6 +48,8 @@ use crate::{
 
 /// A run stops early after this many failures.
 const MAX_FAILURES: usize = 5;
+/// A timed run continues until this many frames, so that coverage does not depend on the load of the machine.
+const MIN_FRAMES: u64 = 100_000;
 
 /// What the threads share.
 struct Shared {
@@ -80,10 +83,13 @@ pub(crate) fn run(seed: u64, end: RunLimit, self_test_frames: u64, results: &mut
             rigs.into_iter().map(|(cpu, rig)| scope.spawn(move || lane(cpu, rig, shared))).collect();
         while !shared.stop.load(Ordering::Relaxed) {
             thread::sleep(Duration::from_millis(50));
+            let frames = shared.frames.load(Ordering::Relaxed);
             let over = match end {
-                RunLimit::After(time) => start.elapsed() >= time,
-                RunLimit::Frames(count) => shared.frames.load(Ordering::Relaxed) >= count,
+                RunLimit::After(time) => start.elapsed() >= time && frames >= MIN_FRAMES,
+                RunLimit::Frames(count) => frames >= count,
             };
+            // Only a thread that has failed ends early.
+            let over = over || lanes.iter().any(thread::ScopedJoinHandle::is_finished);
             shared.stop.fetch_or(over || interrupt::is_interrupted(), Ordering::Relaxed);
         }
         lanes.into_iter().map(|lane| lane.join().map_err(|_| anyhow!("a thread panicked"))?).collect()
@@ -117,7 +123,7 @@ pub(crate) fn run(seed: u64, end: RunLimit, self_test_frames: u64, results: &mut
 
 /// Runs scenarios on its own copy of the programs. Returns the statistics and whether the counters match them.
 fn lane(cpu: usize, mut rig: Rig, shared: &Shared) -> Result<(Stats, bool)> {
-    // The LRU free lists of `RECENT` are per CPU, so moving between CPUs would evict flows early.
+    // The free lists of an LRU map are per CPU, so moving between CPUs would evict flows early.
     pin_to_cpu(cpu)?;
     let mut stats = Stats::default();
     while !shared.stop.load(Ordering::Relaxed) {
@@ -163,6 +169,7 @@ fn print_stats(stats: &Stats, took: Duration) {
     };
     let mut rows: Vec<Vec<String>> = Kind::ALL.iter().map(row).collect();
     rows.push(vec!["total".to_owned(), stats.frames.to_string()]);
+    rows.push(vec!["steps left out".to_owned(), stats.skipped.to_string()]);
     let rate = stats.frames as f64 / took.as_secs_f64();
     rows.push(vec!["per second".to_owned(), format!("{rate:.0}")]);
     for line in aligned(&rows) {

@@ -39,7 +39,8 @@ impl Checksum {
             return None;
         }
         let addresses = if ip.is_v6() { ip.at + 8..ip.at + 40 } else { ip.at + 12..ip.at + 20 };
-        let end = if ip.end < at + 2 { frame.len() } else { ip.end };
+        // A packet that claims to end before its checksum or an echo's identifier counts up to the end of the frame.
+        let end = if ip.end < (at + 2).max(ip.next + 6) { frame.len() } else { ip.end };
         Some(Self {
             at,
             over: ip.next..end,

@@ -95,8 +95,11 @@ pub(crate) fn payload(key: &Key, is_sent: bool, flags: u8, numbers: u64, data: u
         }
         // A verification tag and a CRC.
         SCTP => out.extend(numbers.to_be_bytes()),
-        ICMP => out = [&[if is_sent { 8 } else { 0 }, 0, 0, 0][..], &out[..2], &[0, 1]].concat(),
-        ICMPV6 => out = [&[if is_sent { 128 } else { 129 }, 0, 0, 0][..], &out[..2], &[0, 1]].concat(),
+        ICMP | ICMPV6 => {
+            let [request, reply] = if key.protocol == ICMP { [8, 0] } else { [128, 129] };
+            let (kind, id) = if to.port == 0 { (request, from.port) } else { (reply, to.port) };
+            out = [&[kind, 0, 0, 0][..], &id.to_be_bytes(), &[0, 1]].concat();
+        }
         _ => {}
     }
     out.extend((0..data).map(|at| (numbers as usize + at * 7) as u8));

@@ -1,15 +1,19 @@
 //! A stateful model of service translation: the oracle for `from_container` and `from_underlay`.
 //!
-//! The model does not predict which backend a flow gets. It learns that from the first output frame and requires the
-//! same backend afterwards.
+//! The model does not predict which backend a flow gets, or which source port after a clash. It learns them from the
+//! first output frame and requires the same afterwards.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
-use overlay_lab::fixture::OWN;
+use overlay_lab::fixture::{EndpointAddrs, OWN};
 
 use super::{
-    fixture::{Service, services},
-    packet::{End, FIN, FlowInfo, Fragment, Key, Packet, RST, TCP},
+    connection::{CLIENT, Connection, SERVER},
+    fixture::{Service, ip_like, services},
+    packet::{End, FlowInfo, Fragment, Key, Packet, TCP},
 };
 
 /// What a program did with a frame.
@@ -30,6 +34,9 @@ pub(crate) enum Kind {
     NewFlow,
     KnownFlow,
     Remapped,
+    Reopened,
+    Moved,
+    Yielded,
     Hairpin,
     Direct,
     SentFragment,
@@ -40,6 +47,7 @@ pub(crate) enum Kind {
     Reply,
     ReplyFragment,
     ReplyError,
+    Clash,
     FormerBackend,
     Untouched,
     Malformed,
@@ -47,10 +55,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [(Self, &'static str); 17] = [
+    pub(crate) const ALL: [(Self, &'static str); 21] = [
         (Self::NewFlow, "new flow, to a backend"),
         (Self::KnownFlow, "known flow, to the same backend"),
         (Self::Remapped, "source port remapped after a collision"),
+        (Self::Reopened, "SYN on the tuple of a closing connection"),
+        (Self::Moved, "flow that leaves a removed backend"),
+        (Self::Yielded, "new flow with the tuple of a closed one"),
         (Self::Hairpin, "hairpin to the container itself"),
         (Self::Direct, "to an endpoint's own address"),
         (Self::SentFragment, "later fragment to a backend"),
@@ -61,46 +72,12 @@ impl Kind {
         (Self::Reply, "reply, from the VIP"),
         (Self::ReplyFragment, "later fragment of a reply"),
         (Self::ReplyError, "ICMP error about a flow"),
+        (Self::Clash, "reply to a SYN from another socket"),
         (Self::FormerBackend, "from a flow's former backend"),
         (Self::Untouched, "for the container, without a flow"),
         (Self::Malformed, "malformed"),
         (Self::Unchecked, "neighbour discovery, not checked here"),
     ];
-}
-
-/// The state of a connection. The `seen_` fields are the programs' view, which lags until a backend has replied.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Connection {
-    pub(crate) has_reply: bool,
-    ended: [bool; 2],
-    seen_ended: [bool; 2],
-    is_reset: bool,
-    seen_reset: bool,
-    /// Addressed directly to an endpoint. The programs see such a connection end only if the container resets it.
-    is_direct: bool,
-}
-
-impl Connection {
-    /// Applies the flags of a segment from one side.
-    fn update(&mut self, side: usize, flags: u8) {
-        self.ended[side] |= flags & FIN != 0;
-        self.seen_ended[side] |= flags & FIN != 0 && self.has_reply;
-        self.is_reset |= flags & RST != 0;
-        self.seen_reset |= flags & RST != 0 && if self.is_direct { side == 0 } else { self.has_reply };
-    }
-
-    /// Whether the connection is still waiting for its first reply.
-    pub(crate) fn is_pending(self) -> bool {
-        !self.has_reply && !self.is_over()
-    }
-
-    fn is_over(self) -> bool {
-        self.is_reset || self.ended == [true; 2]
-    }
-
-    fn is_seen_over(self) -> bool {
-        self.seen_reset || self.seen_ended == [true; 2] && !self.is_direct
-    }
 }
 
 /// The translation of a flow's packets from the container.
@@ -112,8 +89,8 @@ pub(crate) struct Translation {
     pub(crate) macs: [[u8; 6]; 2],
     /// The flow is hairpinned back to the container.
     pub(crate) is_hairpin: bool,
-    /// The index in `connections`, and which side of the connection this is.
-    pub(crate) connection: usize,
+    /// The key in `connections`, and which side of the connection this is.
+    pub(crate) connection: Key,
     pub(crate) side: usize,
 }
 
@@ -126,28 +103,40 @@ pub(crate) struct Reverse {
     pub(crate) mac: [u8; 6],
 }
 
-/// Whether another flow already uses a translated tuple.
+/// What has a translated tuple, for a flow that wants it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InUse {
-    No,
-    /// A closed or replaced flow does, and the programs may or may not still know it.
-    Maybe,
-    Yes,
+pub(crate) enum Holder {
+    Nobody,
+    /// A closed connection that gives it up.
+    Yields(Key),
+    /// An untranslated TCP connection.
+    Direct,
+    /// A connection that keeps it.
+    Keeps,
 }
 
 /// A fragmented datagram: whether the container sent it, its addresses, and its protocol and identification.
 pub(crate) type Datagram = (bool, IpAddr, IpAddr, (u8, u32));
+
+/// The new source and destination of a packet, and its new destination and source MAC addresses.
+pub(crate) type Rewrite = ([End; 2], [[u8; 6]; 2]);
 
 /// The flows of the container.
 pub(crate) struct Model {
     pub(crate) services: Vec<Service>,
     pub(crate) translations: BTreeMap<Key, Translation>,
     pub(crate) reverse: BTreeMap<Key, Reverse>,
-    pub(crate) connections: Vec<Connection>,
-    /// The translated tuple and MAC addresses for the later fragments of each datagram.
-    pub(crate) fragments: BTreeMap<Datagram, ([End; 2], [[u8; 6]; 2])>,
+    pub(crate) connections: BTreeMap<Key, Connection>,
+    /// The tuples of untranslated TCP connections.
+    pub(crate) direct: BTreeSet<Key>,
+    /// The translated tuples of flows that have ended.
+    pub(crate) former: BTreeSet<Key>,
+    /// The translation for the later fragments of each datagram. `None` once they are no longer translated.
+    pub(crate) fragments: BTreeMap<Datagram, Option<Rewrite>>,
     /// The backend of each flow. It depends only on the tuple while the backend set is unchanged.
     pub(crate) choices: BTreeMap<Key, IpAddr>,
+    /// A frame may have changed the connections in a way that its output does not show, so no later one can be checked.
+    pub(crate) is_unsure: bool,
 }
 
 impl Model {
@@ -156,110 +145,124 @@ impl Model {
             services: services(),
             translations: BTreeMap::new(),
             reverse: BTreeMap::new(),
-            connections: Vec::new(),
+            connections: BTreeMap::new(),
+            direct: BTreeSet::new(),
+            former: BTreeSet::new(),
             fragments: BTreeMap::new(),
             choices: BTreeMap::new(),
+            is_unsure: false,
         }
     }
 
-    /// Whether another flow already uses this translation's tuple.
-    pub(crate) fn in_use(&self, key: &Key, translation: &Translation) -> InUse {
-        let [own, peer] = translation.to;
-        let protocol = key.protocol;
-        let (holder, is_current) = if translation.is_hairpin {
+    /// What has the tuple of a translation, apart from the flow itself. `packet` is the flow's first.
+    pub(crate) fn holder(&self, translation: &Translation, packet: &Packet) -> Holder {
+        let tuple = translation.tuple();
+        let holder = if translation.is_hairpin {
             // Hairpinned replies are sent by the container too.
-            let reply = Key { protocol, own: peer, peer: own };
-            let Some(holder) = self.translations.get(&reply) else { return InUse::No };
-            if holder.to == [key.peer, key.own] {
-                return InUse::No;
-            }
-            if reply == *key {
-                // Source and destination port are equal, and the flow had a different backend until now.
-                return InUse::Maybe;
-            }
-            (holder, true)
+            self.translations.get(&tuple).map(|holder| holder.connection)
+        } else if self.direct.contains(&tuple) {
+            return Holder::Direct;
         } else {
-            let Some(back) = self.reverse.get(&Key { protocol, own, peer }) else { return InUse::No };
-            if back.key == *key {
-                return InUse::No;
-            }
-            let Some(holder) = self.translations.get(&back.key) else { return InUse::Maybe };
-            (holder, holder.to == translation.to && !holder.is_hairpin)
+            self.reverse.get(&tuple).map(|back| back.key)
         };
-        let connection = &self.connections[holder.connection];
-        match (is_current, connection.is_over(), connection.is_seen_over()) {
-            (true, false, _) => InUse::Yes,
-            (true, true, true) => InUse::No,
-            (false, ..) | (true, true, false) => InUse::Maybe,
+        match holder.filter(|holder| *holder != translation.connection) {
+            None => Holder::Nobody,
+            Some(holder) if self.connections[&holder].yields_to(packet) => Holder::Yields(holder),
+            Some(_) => Holder::Keeps,
         }
     }
 
-    /// Whether a flow is known and still owns its translated tuple.
-    pub(crate) fn owns_tuple(&self, key: &Key) -> bool {
-        self.translations.get(key).is_some_and(|translation| {
-            let [own, peer] = translation.to;
-            let seen = Key { protocol: key.protocol, own, peer };
-            translation.is_hairpin || self.reverse.get(&seen).is_some_and(|back| back.key == *key)
-        })
+    /// The translation of a flow, unless this packet must open the flow anew.
+    pub(crate) fn current(&self, key: &Key, is_syn: bool) -> Option<Translation> {
+        let translation = *self.translations.get(key)?;
+        if is_syn && self.connections[&translation.connection].is_closing() {
+            return None;
+        }
+        // An open TCP connection stays with a removed backend.
+        let may_move = translation.side == CLIENT && (is_syn || key.protocol != TCP);
+        let has = |endpoint: &EndpointAddrs, ip| ip_like(endpoint, ip) == ip;
+        let is_removed = self.services.iter().any(|service| {
+            has(&service.vip, key.peer.ip)
+                && !service.backends.iter().any(|backend| has(backend, translation.to[1].ip))
+        });
+        (!(may_move && is_removed)).then_some(translation)
     }
 
-    /// Records a translation and its reverse.
-    pub(crate) fn record(&mut self, key: Key, mut translation: Translation, peer_mac: [u8; 6]) {
-        translation.connection = self.connections.len();
-        let is_direct = translation.to == [key.own, key.peer];
-        self.connections.push(Connection { is_direct, ..Connection::default() });
-        let [own, peer] = translation.to;
+    /// Opens the connection of a packet, in place of those that had its key or its translated tuple.
+    pub(crate) fn open(&mut self, translation: Translation, packet: &Packet, peer_mac: [u8; 6]) {
+        let (key, tuple) = (translation.connection, translation.tuple());
+        self.close(&key);
+        if let Holder::Yields(holder) = self.holder(&translation, packet) {
+            self.close(&holder);
+        }
+        self.connections.insert(key, Connection::new(key, packet));
         if translation.is_hairpin {
-            let reply = Key { protocol: key.protocol, own: peer, peer: own };
-            let back = Translation { to: [key.peer, key.own], side: 1, ..translation };
-            self.translations.insert(reply, back);
+            self.translations
+                .insert(tuple, Translation { to: [key.peer, key.own], side: SERVER, ..translation });
         } else {
-            self.reverse.insert(Key { protocol: key.protocol, own, peer }, Reverse { key, mac: peer_mac });
+            self.reverse.insert(tuple, Reverse { key, mac: peer_mac });
         }
         self.translations.insert(key, translation);
+        self.track(packet, &translation);
     }
 
-    /// Updates the connection state with a packet from one side.
-    pub(crate) fn update(&mut self, translation: &Translation, side: usize, packet: &Packet) {
-        if packet.ip.protocol != TCP || !matches!(packet.flow, FlowInfo::Ends(_)) {
+    /// Forgets the connection of a client's flow, if it has one.
+    pub(crate) fn close(&mut self, key: &Key) {
+        if self.connections.remove(key).is_none() {
             return;
         }
-        let connection = &mut self.connections[translation.connection];
-        // A hairpinned packet counts as its own reply.
-        connection.has_reply |= (side == 1 || translation.is_hairpin) && packet.flags & RST == 0;
-        connection.update(side, packet.flags);
-    }
-
-    /// Records the translation of a first fragment for the later ones.
-    pub(crate) fn record_fragment(
-        &mut self,
-        is_sent: bool,
-        packet: &Packet,
-        to: [End; 2],
-        macs: [[u8; 6]; 2],
-    ) {
-        if let (Fragment::First(id), FlowInfo::Ends(_)) = (packet.ip.fragment, &packet.flow) {
-            self.fragments
-                .insert((is_sent, packet.ip.src, packet.ip.dst, packet.ip.datagram(id)), (to, macs));
+        let Some(translation) = self.translations.remove(key) else { return };
+        if translation.is_hairpin {
+            self.translations.remove(&translation.tuple());
+        } else {
+            self.reverse.remove(&translation.tuple());
+            self.former.insert(translation.tuple());
         }
     }
 
-    /// Replaces a service's backends. Non-TCP flows to a removed backend are forgotten.
-    pub(crate) fn set_backends(
-        &mut self,
-        service: usize,
-        backends: Vec<overlay_lab::fixture::EndpointAddrs>,
-    ) {
-        let service = &mut self.services[service];
-        service.backends = backends;
-        let vips: [IpAddr; 2] = [service.vip.v4.into(), service.vip.v6.into()];
-        let is_backend =
-            |ip: IpAddr| service.backends.iter().any(|backend| ip == backend.v4 || ip == backend.v6);
-        self.translations.retain(|key, translation| {
-            let to = translation.to[1].ip;
-            key.protocol == TCP || !vips.contains(&key.peer.ip) || is_backend(to)
-        });
+    /// Applies a translated packet from the container.
+    pub(crate) fn track(&mut self, packet: &Packet, translation: &Translation) {
+        if let Some(connection) = self.connections.get_mut(&translation.connection) {
+            connection.update(translation.side, packet.flags);
+        }
+        self.record_fragment(true, packet, Some((translation.to, translation.macs)));
+    }
+
+    /// If the packet is a first fragment, records how the later ones are translated.
+    pub(crate) fn record_fragment(&mut self, is_sent: bool, packet: &Packet, rewrite: Option<Rewrite>) {
+        if let (Fragment::First(id), FlowInfo::Ends(_)) = (packet.ip.fragment, &packet.flow) {
+            self.fragments.insert((is_sent, packet.ip.src, packet.ip.dst, packet.ip.datagram(id)), rewrite);
+        }
+    }
+
+    /// The frame that a later fragment must become, if it is translated.
+    pub(crate) fn later_fragment(
+        &self,
+        is_sent: bool,
+        packet: &Packet,
+        id: u32,
+        frame: &[u8],
+    ) -> Option<Vec<u8>> {
+        let datagram = (is_sent, packet.ip.src, packet.ip.dst, packet.ip.datagram(id));
+        let (to, macs) = (*self.fragments.get(&datagram)?)?;
+        Some(set_macs(packet.translated(frame, to), macs))
+    }
+
+    /// Replaces a service's backends.
+    pub(crate) fn set_backends(&mut self, service: usize, backends: Vec<EndpointAddrs>) {
+        self.services[service].backends = backends;
         self.choices.clear();
+    }
+
+    /// Lets a few seconds pass: closed connections give up their tuples, and datagrams their translations.
+    pub(crate) fn wait(&mut self) {
+        self.connections.values_mut().for_each(|connection| connection.is_idle = true);
+        self.fragments.values_mut().for_each(|rewrite| *rewrite = None);
+    }
+
+    /// The number of established connections.
+    pub(crate) fn established(&self) -> u64 {
+        self.connections.values().filter(|connection| connection.is_established()).count() as u64
     }
 
     /// The index of the service whose VIP a frame is addressed to.
@@ -271,7 +274,17 @@ impl Model {
 impl Translation {
     /// The identity translation.
     pub(crate) fn identity(key: &Key, macs: [[u8; 6]; 2]) -> Self {
-        Self { to: [key.own, key.peer], macs, is_hairpin: false, connection: 0, side: 0 }
+        Self { to: [key.own, key.peer], macs, is_hairpin: false, connection: *key, side: CLIENT }
+    }
+
+    /// The key of the replies: as the network sees the flow, or as the container does in the server's role.
+    pub(crate) fn tuple(&self) -> Key {
+        let ([from, to], protocol) = (self.to, self.connection.protocol);
+        if self.is_hairpin {
+            Key { protocol, own: to, peer: from }
+        } else {
+            Key { protocol, own: from, peer: to }
+        }
     }
 
     /// The translated frame.

@@ -16,7 +16,7 @@ pub(crate) const SYN: u8 = 2;
 pub(crate) const RST: u8 = 4;
 pub(crate) const ACK: u8 = 16;
 
-/// One end of a flow. For ICMP echo, the identifier serves as both ports.
+/// One end of a flow. For ICMP echo, the port of the end that sends the requests is the identifier, and the other is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct End {
     pub(crate) ip: IpAddr,
@@ -175,11 +175,18 @@ impl Ip {
         self.next == self.at + if self.is_v6() { 40 } else { 20 }
     }
 
+    /// Whether the header has no options, and no extension header other than a Fragment header.
+    pub(crate) fn is_quotable(&self) -> bool {
+        let has_fragment_header = self.is_v6() && self.fragment != Fragment::Whole;
+        self.has_no_options() || has_fragment_header && self.next == self.at + 48
+    }
+
     /// The source and destination, or `None` for a protocol without ports.
     fn ends(&self, frame: &[u8]) -> Option<[End; 2]> {
         let [src, dst] = match self.protocol {
             TCP | UDP | SCTP => [word(frame, self.next)?, word(frame, self.next + 2)?],
-            ICMP | ICMPV6 => [word(frame, self.next + 4)?; 2],
+            ICMP | ICMPV6 if is_echo_request(frame, self) => [word(frame, self.next + 4)?, 0],
+            ICMP | ICMPV6 => [0, word(frame, self.next + 4)?],
             _ => return None,
         };
         Some([End { ip: self.src, port: src }, End { ip: self.dst, port: dst }])
@@ -233,11 +240,13 @@ impl Packet {
         if !is_error {
             return Some(FlowInfo::Other);
         }
-        // The programs look up no flow if the quoted packet has extension headers or is a later fragment.
+        // The programs look up no flow if the quoted packet has options headers or is a later fragment. An error about a
+        // packet that its receiver did not send belongs to no flow.
         let quoted = Ip::read(frame, ip.next + 8, ip.is_v6())
             .filter(|quoted| {
-                !matches!(quoted.fragment, Fragment::Later(_)) && (!ip.is_v6() || quoted.has_no_options())
+                !matches!(quoted.fragment, Fragment::Later(_)) && (!ip.is_v6() || quoted.is_quotable())
             })
+            .filter(|quoted| quoted.src == ip.dst)
             .filter(|quoted| frame.len() >= quoted.next + 8);
         Some(
             quoted
@@ -249,6 +258,11 @@ impl Packet {
     /// Whether it is an initial SYN.
     pub(crate) fn is_syn(&self) -> bool {
         self.ip.protocol == TCP && self.flags & (SYN | ACK | RST) == SYN
+    }
+
+    /// Whether it is any other TCP segment.
+    pub(crate) fn is_mid_stream(&self) -> bool {
+        self.ip.protocol == TCP && !self.is_syn()
     }
 
     /// Whether it is an SCTP fragment. Its ports cannot change, because the checksum covers the later fragments.
@@ -280,6 +294,10 @@ impl Packet {
     }
 }
 
+fn is_echo_request(frame: &[u8], ip: &Ip) -> bool {
+    frame.get(ip.next) == Some(if ip.is_v6() { &128 } else { &8 })
+}
+
 fn set_ips(frame: &mut [u8], ip: &Ip, ips: [IpAddr; 2]) {
     for (at, address) in [(0, ips[0]), (1, ips[1])] {
         match address {
@@ -291,7 +309,8 @@ fn set_ips(frame: &mut [u8], ip: &Ip, ips: [IpAddr; 2]) {
 
 fn set_ports(frame: &mut [u8], ip: &Ip, [src, dst]: [u16; 2]) {
     if matches!(ip.protocol, ICMP | ICMPV6) {
-        frame[ip.next + 4..ip.next + 6].copy_from_slice(&src.to_be_bytes());
+        // One of the two is 0.
+        frame[ip.next + 4..ip.next + 6].copy_from_slice(&src.max(dst).to_be_bytes());
     } else {
         frame[ip.next..ip.next + 2].copy_from_slice(&src.to_be_bytes());
         frame[ip.next + 2..ip.next + 4].copy_from_slice(&dst.to_be_bytes());

@@ -12,8 +12,10 @@ use super::{
 /// Checks that a frame to a VIP was rejected as a closed port would reject it.
 pub(crate) fn refused(frame: &[u8], packet: &Packet, output: &Output) -> Checked {
     let is_reset = packet.ip.protocol == TCP && packet.flags & RST != 0;
-    let expects_reply =
-        packet.ip.has_no_options() && !matches!(packet.ip.fragment, Fragment::Later(_)) && !is_reset;
+    // A reset has no room for a Fragment header; an ICMP error quotes it.
+    let is_simple =
+        if packet.ip.protocol == TCP { packet.ip.has_no_options() } else { packet.ip.is_quotable() };
+    let expects_reply = is_simple && !matches!(packet.ip.fragment, Fragment::Later(_)) && !is_reset;
     let reply = match output {
         Output::Dropped if !expects_reply => return Ok(Kind::Unanswered),
         Output::Local(reply) if expects_reply => reply,

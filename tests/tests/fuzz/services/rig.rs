@@ -1,6 +1,9 @@
 //! The programs with the service maps filled, run on single frames.
 
-use overlay_common::map::{Backend, Fdb, Vip, VipKey};
+use overlay_common::{
+    conntrack::{Seconds, Timeouts},
+    map::{Backend, Fdb, Vip, VipKey},
+};
 use overlay_lab::{
     Family,
     fixture::{OWN, VNI},
@@ -18,6 +21,11 @@ use super::{
 
 /// Buffer size for an encapsulated frame.
 const BUFFER_SIZE: usize = 4096;
+/// The time that `wait` lets pass: longer than a closed connection keeps its tuple or a datagram its translation, and
+/// shorter than any uptime.
+const WAIT: Seconds = Seconds(5);
+/// A mark of other software on a frame from the underlay.
+const FOREIGN_MARK: u32 = 0x4000;
 
 /// The loaded programs.
 pub(crate) struct Rig {
@@ -41,6 +49,14 @@ impl Rig {
         for service in services() {
             kernel.set_fdb(VNI, service.vip.mac, Fdb::service(!service.ports.is_empty()));
         }
+        // Nothing expires, however often a scenario waits.
+        kernel.services.configure(|config| {
+            let Timeouts { handshake, closed, half_closed, unacknowledged, external, udp_unreplied, udp } =
+                &mut config.timeouts;
+            for timeout in [handshake, closed, half_closed, unacknowledged, external, udp_unreplied, udp] {
+                *timeout = Seconds::NEVER;
+            }
+        });
         Self { kernel, buffer: vec![0; BUFFER_SIZE] }
     }
 
@@ -70,6 +86,21 @@ impl Rig {
         }
     }
 
+    /// Lets a few seconds pass.
+    pub(crate) fn wait(&mut self) {
+        self.kernel.services.age(WAIT);
+    }
+
+    /// The number of established connections, as the programs have counted them.
+    pub(crate) fn established(&self) -> u64 {
+        self.kernel.services.established().iter().sum()
+    }
+
+    /// The number of entries that nothing evicts.
+    pub(crate) fn assured(&self) -> u64 {
+        self.kernel.services.assured.keys().count() as u64
+    }
+
     /// Runs `from_container` on a frame.
     pub(crate) fn sent(&mut self, frame: &[u8]) -> Output {
         let mut meta = Meta::default();
@@ -88,8 +119,9 @@ impl Rig {
         let mut packet = vxlan(VTEP, VNI, frame);
         // A test run uses the loopback device, whose MAC address is zero.
         packet[..6].fill(0);
-        let (verdict, length) =
-            self.kernel.verdict(Hook::FromUnderlay, &packet, &mut Meta::default(), &mut self.buffer);
+        let mut meta = Meta { mark: FOREIGN_MARK, ..Meta::default() };
+        let (verdict, length) = self.kernel.verdict(Hook::FromUnderlay, &packet, &mut meta, &mut self.buffer);
+        assert!(verdict != Verdict::Redirect || meta.mark == 0, "the container gets the host's mark");
         match verdict {
             Verdict::Pass => Output::Passed,
             Verdict::Drop => Output::Dropped,

@@ -1,6 +1,6 @@
 //! A scenario: a sequence of frames for a container that starts without flows.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
 use overlay_common::{Counter, DropReason};
 use overlay_lab::{Random, fixture::VNI};
@@ -13,6 +13,7 @@ use super::{
     rig::Rig,
     traffic::{self, Step},
 };
+use crate::run::MAX_SCENARIO;
 
 /// Steps per scenario; few enough that the programs evict no flow.
 const STEPS: u32 = 400;
@@ -37,6 +38,8 @@ pub(crate) struct Failure {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) frames: u64,
+    /// Steps that scenarios left out, because the model could no longer follow or the machine stalled.
+    pub(crate) skipped: u64,
     pub(crate) kinds: BTreeMap<Kind, u64>,
     /// Frames that were dropped, sent to a VTEP, and delivered from a VTEP.
     dropped: u64,
@@ -47,6 +50,7 @@ pub(crate) struct Stats {
 impl Stats {
     pub(crate) fn add(&mut self, other: &Self) {
         self.frames += other.frames;
+        self.skipped += other.skipped;
         self.dropped += other.dropped;
         self.encapsulated += other.encapsulated;
         self.received += other.received;
@@ -98,10 +102,11 @@ impl Scenario {
         rig.clear();
         let mut model = Model::new();
         let mut steps = Vec::new();
+        let start = Instant::now();
         for number in &self.steps {
             let step_id = self.number << 32 | u64::from(*number);
             let mut random = Random::new(self.seed ^ step_id.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            let step = traffic::step(&model, &mut random, *number);
+            let step = traffic::step(&model, &mut random);
             let (what, frame, output) = match &step {
                 Step::Sent(frame) => ("the container sends", frame, rig.sent(frame)),
                 Step::Received(frame) => ("arrives for the container", frame, rig.received(frame)),
@@ -113,14 +118,28 @@ impl Scenario {
                     steps.push((format!("{vip} has the backends {}", names.join(", ")), Vec::new()));
                     continue;
                 }
+                Step::Wait => {
+                    model.wait();
+                    rig.wait();
+                    steps.push(("a few seconds pass".to_owned(), Vec::new()));
+                    continue;
+                }
             };
             stats.count(&step, &output);
-            let checked = match step {
-                Step::Sent(_) => model.sent(frame, &output),
-                Step::Received(_) | Step::Backends(..) => model.received(frame, &output),
+            let checked = if matches!(step, Step::Sent(_)) {
+                model.sent(frame, &output)
+            } else {
+                model.received(frame, &output)
             };
             steps.push((format!("{what}: {}", packet::describe(frame)), frame.clone()));
-            match checked.and_then(|kind| check_checksums(frame, &output).map(|()| kind)) {
+            let checked = checked.and_then(|kind| {
+                check_checksums(frame, &output)?;
+                check_table(&model, rig, steps.len() == self.steps.len()).map(|()| kind)
+            });
+            if start.elapsed() > MAX_SCENARIO {
+                break;
+            }
+            match checked {
                 Ok(kind) => *stats.kinds.entry(kind).or_default() += 1,
                 Err(why) => {
                     steps.push(match output {
@@ -135,7 +154,11 @@ impl Scenario {
                     return Some(Failure { scenario: self.number, why, steps });
                 }
             }
+            if model.is_unsure {
+                break;
+            }
         }
+        stats.skipped += (self.steps.len() - steps.len()) as u64;
         None
     }
 
@@ -163,6 +186,20 @@ impl Scenario {
             chunk /= 2;
         }
         failure
+    }
+}
+
+/// Checks the number of established connections. `is_last`: also that each has two entries, and that no other is left.
+fn check_table(model: &Model, rig: &Rig, is_last: bool) -> Result<(), String> {
+    let (expected, counted) = (model.established(), rig.established());
+    if model.is_unsure {
+        Ok(())
+    } else if counted != expected {
+        Err(format!("{counted} connections are established, not {expected}"))
+    } else if is_last && rig.assured() != 2 * expected {
+        Err(format!("{expected} established connections have {} entries", rig.assured()))
+    } else {
+        Ok(())
     }
 }
 

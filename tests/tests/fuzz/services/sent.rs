@@ -1,14 +1,16 @@
 //! The model for frames that the container sends.
 
-use overlay_lab::fixture::OWN;
+use overlay_lab::fixture::{EndpointAddrs, OWN};
 
 use super::{
     fixture::ip_like,
-    model::{InUse, Kind, Model, Output, Translation, difference, own_mac},
-    packet::{End, FlowInfo, Fragment, ICMPV6, Key, Packet, SCTP, TCP, UDP},
+    model::{Holder, Kind, Model, Output, Translation, difference, own_mac},
+    packet::{End, FlowInfo, Fragment, ICMPV6, Key, Packet, RST, TCP, UDP},
     rejection,
 };
 
+/// The lowest source port that a flow may get after a clash.
+const FIRST_PORT: u16 = 1024;
 /// The inner MTU of the path to an IPv4 and to an IPv6 VTEP.
 const MTU: u16 = 1450;
 const MTU_V6: u16 = 1430;
@@ -39,6 +41,8 @@ impl Model {
             return dropped(output, Kind::Malformed);
         }
         if packet.is_truncated && *output == Output::Dropped {
+            // It may have counted for its connection before the truncation was noticed.
+            self.is_unsure = true;
             return Ok(Kind::Malformed);
         }
         let lost = |kind| match service {
@@ -50,15 +54,10 @@ impl Model {
                 let key = Key { protocol: packet.ip.protocol, own, peer };
                 self.flow(frame, &packet, key, service, output)
             }
-            FlowInfo::Later(id) => {
-                match self.fragments.get(&(true, packet.ip.src, packet.ip.dst, packet.ip.datagram(id))) {
-                    Some((to, macs)) => {
-                        let expected = super::model::set_macs(packet.translated(frame, *to), *macs);
-                        check_delivery(frame, &expected, output, Kind::SentFragment)
-                    }
-                    None => lost(Kind::Direct),
-                }
-            }
+            FlowInfo::Later(id) => match self.later_fragment(true, &packet, id, frame) {
+                Some(expected) => check_delivery(frame, &expected, output, Kind::SentFragment),
+                None => lost(Kind::Direct),
+            },
             FlowInfo::Error(quoted, [peer, own]) => {
                 match self.translations.get(&Key { protocol: quoted.protocol, own, peer }) {
                     Some(translation) => {
@@ -81,29 +80,20 @@ impl Model {
         service: Option<usize>,
         output: &Output,
     ) -> Checked {
-        if let Some(translation) = self.translations.get(&key).copied().filter(|_| !packet.is_syn()) {
+        self.record_fragment(true, packet, None);
+        if let Some(translation) = self.current(&key, packet.is_syn()) {
+            self.track(packet, &translation);
             let is_remapped = translation.to.map(|end| end.port) != [key.own.port, key.peer.port];
             if packet.is_sctp_fragment() && is_remapped && *output == Output::Dropped {
                 return Ok(Kind::Unanswered);
             }
-            let kind = match (translation.is_hairpin, translation.to == [key.own, key.peer]) {
-                (true, _) => Kind::Hairpin,
-                (false, true) => Kind::Direct,
-                (false, false) => Kind::KnownFlow,
-            };
-            let kind = check_delivery(frame, &translation.apply(packet, frame), output, kind)?;
-            self.track(packet, &translation);
-            return Ok(kind);
+            let kind = if translation.is_hairpin { Kind::Hairpin } else { Kind::KnownFlow };
+            return check_delivery(frame, &translation.apply(packet, frame), output, kind);
         }
         match service {
             Some(service) => self.choose(frame, packet, key, service, output),
             None => self.direct(frame, packet, key, output),
         }
-    }
-
-    fn track(&mut self, packet: &Packet, translation: &Translation) {
-        self.update(translation, translation.side, packet);
-        self.record_fragment(true, packet, translation.to, translation.macs);
     }
 
     /// The first packet of a flow to a VIP.
@@ -118,34 +108,26 @@ impl Model {
         let service = &self.services[service];
         let Some(target) = service.target(&key) else { return rejection::refused(frame, packet, output) };
         let vip = service.vip.mac.octets();
-        let translation = |backend: &overlay_lab::fixture::EndpointAddrs, own_port: u16| {
-            let peer_port = if matches!(key.protocol, TCP | UDP | SCTP) { target } else { own_port };
-            let returns = backend.mac == OWN.mac;
-            let from = if returns { key.peer.ip } else { key.own.ip };
-            let peer = End { ip: ip_like(backend, key.peer.ip), port: peer_port };
-            let macs = if returns { [own_mac(), vip] } else { [backend.mac.octets(), own_mac()] };
-            Translation {
-                to: [End { ip: from, port: own_port }, peer],
-                macs,
-                is_hairpin: returns,
-                connection: 0,
-                side: 0,
-            }
+        let translation = |backend: &EndpointAddrs, own_port: u16| {
+            let is_hairpin = backend.mac == OWN.mac;
+            let from = End { ip: if is_hairpin { key.peer.ip } else { key.own.ip }, port: own_port };
+            let to = End { ip: ip_like(backend, key.peer.ip), port: target };
+            let macs = if is_hairpin { [own_mac(), vip] } else { [backend.mac.octets(), own_mac()] };
+            Translation { to: [from, to], is_hairpin, ..Translation::identity(&key, macs) }
         };
         // An SCTP checksum can be updated for new ports only if the packet is not fragmented.
         let is_remapped = |backend| {
-            let candidate = translation(backend, key.own.port);
-            [candidate.to[0].port, candidate.to[1].port] != [key.own.port, key.peer.port]
-                || self.in_use(&key, &candidate) != InUse::No
+            target != key.peer.port
+                || self.holder(&translation(backend, key.own.port), packet) != Holder::Nobody
         };
         if packet.is_sctp_fragment() && *output == Output::Dropped && service.backends.iter().any(is_remapped)
         {
+            self.is_unsure = true;
             return Ok(Kind::Refused);
         }
-        // The chosen backend only becomes visible with the next packet.
-        let got_too_big =
-            |mtu: u16| frame.len() > 14 + usize::from(mtu) && rejection::too_big(frame, output, mtu).is_ok();
-        if got_too_big(MTU) || got_too_big(MTU_V6) {
+        // The error does not show the chosen backend.
+        if is_too_big(frame, output) {
+            self.is_unsure = true;
             return Ok(Kind::TooBig);
         }
         let (Output::Remote(out) | Output::Local(out)) = output else {
@@ -153,100 +135,91 @@ impl Model {
         };
         let seen = Packet::read(out).ok_or("the output cannot be parsed")?;
         let FlowInfo::Ends([from, to]) = seen.flow else { return Err("the output has no ports".to_owned()) };
-        let is_chosen = |backend: &&overlay_lab::fixture::EndpointAddrs| {
-            backend.mac.octets() == out[..6] && ip_like(backend, to.ip) == to.ip
-        };
+        let is_chosen =
+            |backend: &&EndpointAddrs| backend.mac.octets() == out[..6] && ip_like(backend, to.ip) == to.ip;
         let backend =
             service.backends.iter().find(is_chosen).ok_or("not sent to a backend of the service")?;
-        let chosen = translation(backend, from.port);
-        if self.choices.get(&key).is_some_and(|before| *before != to.ip) {
+        let (natural, chosen) = (translation(backend, key.own.port), translation(backend, from.port));
+        if self.choices.insert(key, to.ip).is_some_and(|before| before != to.ip) {
             return Err("the same tuple selects a different backend than before".to_owned());
         }
         check_delivery(frame, &chosen.apply(packet, frame), output, Kind::NewFlow)?;
-        self.check_port(packet, &key, &translation(backend, key.own.port), &chosen)?;
-        self.choices.insert(key, to.ip);
-        let kind = match (chosen.is_hairpin, from.port == key.own.port) {
-            (true, _) => Kind::Hairpin,
-            (false, true) => Kind::NewFlow,
-            (false, false) => Kind::Remapped,
+        self.check_port(packet, &natural, &chosen)?;
+        let kind = match (self.connections.get(&key), self.holder(&natural, packet)) {
+            (_, Holder::Direct | Holder::Keeps) => Kind::Remapped,
+            (_, Holder::Yields(_)) => Kind::Yielded,
+            (Some(before), _) if before.is_closing() => Kind::Reopened,
+            (Some(_), _) => Kind::Moved,
+            (None, _) if chosen.is_hairpin => Kind::Hairpin,
+            (None, _) => Kind::NewFlow,
         };
-        self.record(key, chosen, vip);
-        self.track(packet, &self.translations[&key].clone());
+        self.open(chosen, packet, vip);
         Ok(kind)
     }
 
-    /// The first packet of a direct flow to an endpoint, or a packet of a flow whose start was not seen.
+    /// A packet to an endpoint's own address that no translation covers.
     fn direct(&mut self, frame: &[u8], packet: &Packet, key: Key, output: &Output) -> Checked {
         let mac: [u8; 6] = std::array::from_fn(|at| frame[at]);
         let same = Translation::identity(&key, [mac, own_mac()]);
-        let in_use = self.in_use(&key, &same);
+        let (holder, is_reset) = (self.holder(&same, packet), packet.flags & RST != 0);
         // A connection whose SYN was not seen stays untranslated.
-        if key.protocol == TCP && !packet.is_syn() {
+        if packet.is_mid_stream() && !is_reset {
             return check_delivery(frame, frame, output, Kind::Direct);
         }
-        if packet.is_sctp_fragment() && in_use != InUse::No && *output == Output::Dropped {
-            return Ok(Kind::Refused);
-        }
-        let out = match output {
-            Output::Remote(out) | Output::Local(out) => out,
-            Output::Dropped | Output::Passed => frame,
-        };
-        let from = match Packet::read(out).map(|seen| seen.flow) {
-            Some(FlowInfo::Ends([from, _])) => from,
-            _ => key.own,
-        };
-        if from.port == key.own.port {
-            if in_use == InUse::Yes {
-                return Err("the backend cannot distinguish it from a live VIP flow".to_owned());
+        if holder != Holder::Keeps || is_reset {
+            self.close(&key);
+            if let Holder::Yields(holder) = holder {
+                self.close(&holder);
             }
-            check_delivery(frame, frame, output, Kind::Direct)?;
-            if key.protocol == TCP {
-                self.record(key, same, mac);
-                self.track(packet, &self.translations[&key].clone());
+            if is_reset {
+                self.direct.remove(&key);
+            } else if key.protocol == TCP {
+                self.direct.insert(key);
             }
-            return Ok(Kind::Direct);
+            return check_delivery(frame, frame, output, Kind::Direct);
         }
-        let mut remapped = same;
-        remapped.to[0].port = from.port;
-        if !matches!(key.protocol, TCP | UDP | SCTP) {
-            remapped.to[1].port = from.port;
+        if packet.is_sctp_fragment() && *output == Output::Dropped || is_too_big(frame, output) {
+            self.is_unsure = true;
+            return Ok(if packet.is_sctp_fragment() { Kind::Refused } else { Kind::TooBig });
         }
+        let (Output::Remote(out) | Output::Local(out)) = output else {
+            return Err("it is not forwarded".to_owned());
+        };
+        let Some(FlowInfo::Ends([from, _])) = Packet::read(out).map(|seen| seen.flow) else {
+            return Err("the output has no ports".to_owned());
+        };
+        let remapped = Translation { to: [End { port: from.port, ..key.own }, key.peer], ..same };
         let kind = check_delivery(frame, &remapped.apply(packet, frame), output, Kind::Remapped)?;
-        self.check_port(packet, &key, &same, &remapped)?;
-        self.record(key, remapped, mac);
-        self.track(packet, &self.translations[&key].clone());
+        self.check_port(packet, &same, &remapped)?;
+        self.open(remapped, packet, mac);
         Ok(kind)
     }
 
     /// Checks that a flow keeps its source port if possible, and otherwise gets a free one.
-    fn check_port(
-        &self,
-        packet: &Packet,
-        key: &Key,
-        natural: &Translation,
-        chosen: &Translation,
-    ) -> Result<(), String> {
-        let before = self
-            .translations
-            .get(key)
-            .filter(|translation| translation.to[1] == chosen.to[1] && !translation.is_hairpin);
-        let is_retransmit = before.is_some_and(|translation| {
-            packet.is_syn() && self.connections[translation.connection].is_pending()
-        });
-        let (own, port) = (natural.to[0].port, chosen.to[0].port);
-        if self.in_use(key, chosen) == InUse::Yes {
-            return Err("two live flows have the same tuple at the backend".to_owned());
-        }
-        // A flow may keep a port that it was remapped to earlier.
-        let is_same = before.is_some_and(|translation| translation.to[0].port == port);
-        if is_retransmit && !is_same {
-            return Err("a retransmitted SYN got a different port".to_owned());
-        }
-        if !is_same && port != own && self.in_use(key, natural) == InUse::No {
-            return Err("the source port was remapped needlessly".to_owned());
-        }
-        Ok(())
+    fn check_port(&self, packet: &Packet, natural: &Translation, chosen: &Translation) -> Result<(), String> {
+        let is_free =
+            |translation| matches!(self.holder(translation, packet), Holder::Nobody | Holder::Yields(_));
+        let port = chosen.to[0].port;
+        let fault = if !is_free(chosen) {
+            "two flows have the same tuple at the backend"
+        } else if port == natural.to[0].port {
+            return Ok(());
+        } else if is_free(natural) {
+            "the source port was remapped needlessly"
+        } else if port < FIRST_PORT {
+            "the source port was remapped to a privileged one"
+        } else {
+            return Ok(());
+        };
+        Err(fault.to_owned())
     }
+}
+
+/// Whether a frame was handled as too big for the path to some VTEP.
+fn is_too_big(frame: &[u8], output: &Output) -> bool {
+    let exceeds =
+        |mtu: u16| frame.len() > 14 + usize::from(mtu) && rejection::too_big(frame, output, mtu).is_ok();
+    exceeds(MTU) || exceeds(MTU_V6)
 }
 
 /// Whether it is neighbour or router discovery, which another part of the program handles.

@@ -1,6 +1,9 @@
 //! Generates traffic from the container and the network, based on a random state and the existing flows.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use overlay_lab::{
     Random,
@@ -8,6 +11,7 @@ use overlay_lab::{
 };
 
 use super::{
+    connection::SERVER,
     draft::{Draft, payload},
     fixture::{ENDPOINTS, LOCAL, REMOTE, ROUTER, ip_like},
     model::{Model, own_mac},
@@ -28,17 +32,22 @@ pub(crate) enum Step {
     Received(Vec<u8>),
     /// A service's backends change.
     Backends(usize, Vec<EndpointAddrs>),
+    /// A few seconds pass.
+    Wait,
 }
 
-/// Generates the next step. `id` is unique to the step.
-pub(crate) fn step(model: &Model, random: &mut Random, id: u32) -> Step {
+/// Generates the next step.
+pub(crate) fn step(model: &Model, random: &mut Random) -> Step {
+    // Few fragment IDs, so that datagrams reuse them.
+    let id = random.below(4) as u32;
     match random.below(400) {
         0..4 => {
             let service = random.below(model.services.len() as u64) as usize;
             let count = random.below(4) as usize;
             Step::Backends(service, random.choose(vec![OWN, REMOTE, LOCAL, ENDPOINTS[2]], count))
         }
-        4..=219 => {
+        4 => Step::Wait,
+        5..=219 => {
             let frame = sent(model, random, id);
             Step::Sent(mutated(random, frame, is_allowed(model)))
         }
@@ -59,16 +68,30 @@ fn sent(model: &Model, random: &mut Random, id: u32) -> Vec<u8> {
     if let Some(fragment) = later_fragment(model, random, true) {
         return fragment;
     }
-    let known = random.below(2) == 0;
     let any = new_key(random);
-    let key = near(&model.translations, &any).filter(|_| known).unwrap_or(any);
-    let is_known = model.translations.contains_key(&key);
+    let known = match random.below(16) {
+        0..8 => near(&model.translations, &any),
+        8 => near_in(&model.direct, &any),
+        // The ports of another flow, to provoke a clash.
+        9..12 => near(&model.translations, &any)
+            .map(|key| Key {
+                peer: End {
+                    ip: ip_like(&endpoint_addrs(*pick(random, &[3, 50, 52, 54])), key.own.ip),
+                    ..key.peer
+                },
+                ..key
+            })
+            .filter(|key| key.own.port != 0),
+        _ => None,
+    };
+    let key = known.unwrap_or(any);
+    let is_known = model.translations.contains_key(&key) || model.direct.contains(&key);
     let is_syn = if is_known { random.below(12) == 0 } else { random.below(4) > 0 };
-    let is_server = model.translations.get(&key).is_some_and(|translation| translation.side == 1);
+    let is_server = model.translations.get(&key).is_some_and(|translation| translation.side == SERVER);
     let flags = if is_syn && !is_server { SYN } else { some_flags(random) };
-    // Only established flows send oversized packets. The error does not reveal the chosen backend, and if another flow
-    // has taken over the tuple, the quote is translated for that flow.
-    let mut draft = draft(random, &key, true, flags, model.owns_tuple(&key) && flags != SYN);
+    // Only known flows send oversized packets, because the error does not show the chosen backend.
+    let may_be_long = is_known && flags != SYN;
+    let mut draft = draft(random, &key, true, flags, may_be_long);
     draft.macs = [mac_of(model, key.peer.ip), own_mac()];
     finish(draft, random, id)
 }
@@ -78,10 +101,15 @@ fn received(model: &Model, random: &mut Random, id: u32) -> Vec<u8> {
     if let Some(fragment) = later_fragment(model, random, false) {
         return fragment;
     }
-    let known = random.below(8) > 0;
     let mut any = new_key(random);
     any.peer.ip = ip_like(pick(random, &ENDPOINTS), any.peer.ip);
-    let key = near(&model.reverse, &any).filter(|_| known).unwrap_or(any);
+    let known = match random.below(16) {
+        0..12 => near(&model.reverse, &any),
+        12 => near_in(&model.direct, &any),
+        13 => near_in(&model.former, &any),
+        _ => None,
+    };
+    let key = known.unwrap_or(any);
     let flags = match random.below(8) {
         0 => SYN,
         1..4 => SYN | ACK,
@@ -156,7 +184,7 @@ fn new_key(random: &mut Random) -> Key {
         _ => endpoint_addrs(50 + random.below(6) as u8),
     };
     let own = End { ip: family, port: *pick(random, &OWN_PORTS) };
-    let port = if protocol == echo { own.port } else { *pick(random, &PORTS) };
+    let port = if protocol == echo { 0 } else { *pick(random, &PORTS) };
     Key { protocol, own, peer: End { ip: ip_like(&peer, family), port } }
 }
 
@@ -171,7 +199,8 @@ fn error_sent(model: &Model, random: &mut Random) -> Vec<u8> {
     let any = new_key(random);
     let key = near(&model.translations, &any).unwrap_or(any);
     let quoted = quoted(random, &key, false);
-    error(random, [mac_of(model, key.peer.ip), own_mac()], [key.own.ip, key.peer.ip], &quoted)
+    let to = misdirected(random, key.peer.ip);
+    error(random, [mac_of(model, to), own_mac()], [key.own.ip, to], &quoted)
 }
 
 /// An ICMP error from a backend or a router about a translated packet from the container.
@@ -180,16 +209,24 @@ fn error_received(model: &Model, random: &mut Random) -> Vec<u8> {
     let key = near(&model.reverse, &any).unwrap_or(any);
     let from = if random.below(3) == 0 { ip_like(&ROUTER, key.own.ip) } else { key.peer.ip };
     let quoted = quoted(random, &key, true);
-    error(random, [own_mac(), mac_of(model, key.peer.ip)], [from, key.own.ip], &quoted)
+    let to = misdirected(random, key.own.ip);
+    error(random, [own_mac(), mac_of(model, key.peer.ip)], [from, to], &quoted)
+}
+
+/// The destination of an ICMP error: usually the sender of the quoted packet.
+fn misdirected(random: &mut Random, sender: IpAddr) -> IpAddr {
+    if random.below(16) == 0 { ip_like(pick(random, &[LOCAL, endpoint_addrs(50)]), sender) } else { sender }
 }
 
 /// The start of a packet, as quoted in an ICMP error.
 fn quoted(random: &mut Random, key: &Key, is_sent: bool) -> Vec<u8> {
     let mut draft = draft(random, key, is_sent, ACK, false);
-    if random.below(16) == 0 {
+    draft.fragment = match random.below(16) {
         // A later fragment, whose first bytes only look like ports.
-        draft.fragment = Some((7, 5, false));
-    }
+        0 => Some((7, 5, false)),
+        1 | 2 => Some((7, 0, true)),
+        _ => None,
+    };
     // The quoted header has a valid checksum.
     let mut packet = draft.frame().split_off(14);
     let header = packet.len() - draft.payload.len();
@@ -229,18 +266,23 @@ fn mutated(random: &mut Random, frame: Vec<u8>, is_allowed: impl Fn(&[u8]) -> bo
     if is_allowed(&other) { other } else { frame }
 }
 
-/// Whether a host could send this frame: it sends no SYN on a tuple for which it is already the server.
+/// Whether a host could send this frame: it sends no SYN on a tuple for which it is already the server, and no echo reply
+/// to a VIP that has sent it no request.
 fn is_allowed(model: &Model) -> impl Fn(&[u8]) -> bool {
     |frame| {
         let Some(packet) = Packet::read(frame) else { return true };
         let FlowInfo::Ends([own, peer]) = packet.flow else { return true };
         let key = Key { protocol: packet.ip.protocol, own, peer };
-        let is_server = model.translations.get(&key).is_some_and(|translation| translation.side == 1);
+        let is_server = model.translations.get(&key).is_some_and(|translation| translation.side == SERVER);
+        let is_echo_reply = matches!(key.protocol, ICMP | ICMPV6) && peer.port != 0;
+        if is_echo_reply && !is_server && model.service_of(frame).is_some() {
+            return false;
+        }
         // A truncated packet may be assigned a backend before the truncation is noticed.
         if packet.is_syn() {
             return !is_server && !packet.is_truncated;
         }
-        !packet.is_truncated || model.translations.contains_key(&key)
+        !packet.is_truncated || model.translations.contains_key(&key) || model.direct.contains(&key)
     }
 }
 
@@ -254,4 +296,9 @@ fn mac_of(model: &Model, ip: IpAddr) -> [u8; 6] {
 /// The next flow at or after this key. The choice is mostly stable when shrinking removes other flows.
 fn near<V>(flows: &BTreeMap<Key, V>, ends: &Key) -> Option<Key> {
     flows.range(ends..).chain(flows).next().map(|(key, _)| *key)
+}
+
+/// Like `near`, in a set.
+fn near_in(flows: &BTreeSet<Key>, ends: &Key) -> Option<Key> {
+    flows.range(ends..).chain(flows).next().copied()
 }

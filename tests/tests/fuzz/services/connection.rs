@@ -1,0 +1,97 @@
+//! What the model knows about one connection: the facts that its packets have shown so far.
+
+use super::packet::{ACK, FIN, Key, Packet, RST, SCTP, SYN, TCP, UDP};
+
+/// The sender of a packet, as an index.
+pub(crate) const CLIENT: usize = 0;
+pub(crate) const SERVER: usize = 1;
+
+/// How far a connection has opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handshake {
+    Unanswered,
+    Answered,
+    Complete,
+}
+
+/// A translated connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Connection {
+    /// The flow as the client sees it.
+    pub(crate) key: Key,
+    handshake: Handshake,
+    /// Its first packet was a TCP segment other than a SYN.
+    is_picked_up: bool,
+    /// Which sides have sent a FIN.
+    fins: [bool; 2],
+    /// After a RST: which sides have sent since.
+    since_reset: Option<[bool; 2]>,
+    /// It has had no packet since the scenario last let time pass.
+    pub(crate) is_idle: bool,
+}
+
+impl Connection {
+    /// The connection that a packet opens, before `update`.
+    pub(crate) fn new(key: Key, packet: &Packet) -> Self {
+        Self {
+            key,
+            handshake: Handshake::Unanswered,
+            is_picked_up: packet.is_mid_stream(),
+            fins: [false; 2],
+            since_reset: None,
+            is_idle: false,
+        }
+    }
+
+    /// Applies a packet from one side. `flags` is 0 unless it is TCP.
+    pub(crate) fn update(&mut self, side: usize, flags: u8) {
+        self.is_idle = false;
+        if flags & RST != 0 {
+            (self.since_reset, self.fins) = (Some([false; 2]), [false; 2]);
+        } else if let Some(has_sent) = &mut self.since_reset {
+            has_sent[side] = true;
+            // Both ends go on, so the RST was not accepted.
+            if *has_sent == [true; 2] {
+                (self.since_reset, self.handshake) = (None, Handshake::Complete);
+            }
+        } else {
+            self.fins[side] |= flags & FIN != 0;
+            let confirms = match self.key.protocol {
+                TCP => flags & ACK != 0 && flags & SYN == 0,
+                protocol => matches!(protocol, UDP | SCTP),
+            };
+            self.handshake = match (self.handshake, side) {
+                (_, SERVER) if self.is_picked_up => Handshake::Complete,
+                (Handshake::Unanswered, SERVER) => Handshake::Answered,
+                (Handshake::Answered, CLIENT) if confirms => Handshake::Complete,
+                (handshake, _) => handshake,
+            };
+        }
+    }
+
+    /// Whether a reply with these flags shows that the server has another socket with the tuple: it neither accepts nor
+    /// refuses the SYN.
+    pub(crate) fn is_clash(&self, flags: u8) -> bool {
+        let is_waiting = self.handshake == Handshake::Unanswered && self.since_reset.is_none();
+        self.key.protocol == TCP && !self.is_picked_up && is_waiting && flags & (SYN | RST) == 0
+    }
+
+    fn is_closed(&self) -> bool {
+        self.since_reset.is_some() || self.fins == [true; 2]
+    }
+
+    /// Whether it counts against the size of the table.
+    pub(crate) fn is_established(&self) -> bool {
+        self.handshake == Handshake::Complete && !self.is_closed()
+    }
+
+    /// Whether a SYN with its tuple starts another connection.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closed() || self.fins.contains(&true)
+    }
+
+    /// Whether it gives up its tuple to the connection that a packet opens.
+    pub(crate) fn yields_to(&self, packet: &Packet) -> bool {
+        self.is_closed() && self.is_idle || self.since_reset.is_some() && packet.is_syn()
+    }
+}
