@@ -132,6 +132,8 @@ pub struct Kernel {
     pub groups: HashMap<MapData, GroupKey, Fdb>,
     pub replication: Array<MapData, u64>,
     pub snooped: RefCell<RingBuf<MapData>>,
+    /// The programs' state of the current packet, whose type is private to them.
+    pub context: Map,
     counters: PerCpuArray<MapData, u64>,
     drops: PerCpuHashMap<MapData, DropKey, u64>,
 }
@@ -226,6 +228,7 @@ impl Kernel {
             groups: take(&mut ebpf, "MCAST_GROUPS"),
             replication: take(&mut ebpf, "MCAST_RATES"),
             snooped: RefCell::new(take(&mut ebpf, "MCAST_SNOOPED")),
+            context: take(&mut ebpf, "CONTEXT"),
             counters: take(&mut ebpf, "COUNTERS"),
             drops: take(&mut ebpf, "DROPS"),
             ebpf: RefCell::new(ebpf),

@@ -4,6 +4,8 @@
 //! seed and the frame's index. `check` sends them to both hosts and derives the expected outcome from the kernel's
 //! result and the table in `differences`. In the other direction, the kernel's vxlan device must deliver unchanged
 //! whatever the programs encapsulate.
+//!
+//! `services` checks the connection table against a model, and `paths` the fast path against the general path.
 
 mod cases;
 mod check;
@@ -16,6 +18,7 @@ mod neighbours;
 mod options;
 mod outer;
 mod parsed;
+mod paths;
 mod report;
 mod run;
 mod services;
@@ -89,6 +92,7 @@ fn fuzz(options: &Options) -> Result<bool> {
         if has_xdp(xdp_has_metadata(), "fuzz by XDP") { &[Side::Tc, Side::Xdp] } else { &[Side::Tc] };
     corpus(sides, &mut results)?;
     services::run(seed, options.end().for_services(), SELF_TEST_FRAMES, &mut results)?;
+    paths::run(&grammar, seed, &mut results)?;
     let mut outcome = run::run(&grammar, seed, options.end(), sides)?;
     for line in report::lines(&outcome) {
         println!("{line}");

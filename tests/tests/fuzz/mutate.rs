@@ -20,18 +20,31 @@ const MIN_FRAME_LEN: usize = 15;
 pub(crate) fn packet(grammar: &Grammar, family: Family, seed: u64, index: u64) -> Vec<u8> {
     let mut random = Random::new(packet_seed(seed, index));
     let mut frame = grammar.packet(family, &mut random);
-    if random.below(3) == 0 {
-        return frame;
+    if random.below(3) > 0 {
+        mutate_vxlan(&mut frame, family, grammar, &mut random);
     }
+    frame
+}
+
+/// Makes a few changes to a VXLAN packet.
+pub(crate) fn mutate_vxlan(frame: &mut Vec<u8>, family: Family, grammar: &Grammar, random: &mut Random) {
     for _ in 0..=random.below(3) {
-        mutate(&mut frame, family, grammar, &mut random);
+        mutate(frame, family, grammar, random);
     }
     // Most mutations of an outer header only break its checksum. Usually fix it, to reach the later checks.
     if random.below(8) > 0 {
-        fix_ip(&mut frame);
+        fix_ip(frame);
     }
     frame.resize(frame.len().max(MIN_FRAME_LEN), 0);
-    frame
+}
+
+/// Makes one change to a container's frame, at or after an offset.
+pub(crate) fn mutate_frame(frame: &mut Vec<u8>, from: usize, random: &mut Random) {
+    match random.below(3) {
+        0 => flip(frame, from, random),
+        1 => set_boundary_bytes(frame, from, random),
+        _ => cut(frame, 14, random),
+    }
 }
 
 /// The packet before it was mutated.
@@ -55,11 +68,7 @@ pub(crate) fn outbound(grammar: &Grammar, family: Family, seed: u64, index: u64)
     let is_parsable =
         !Inner6::read(&frame).is_some_and(|packet| matches!(packet.payload, Payload::Unparsable));
     for _ in 0..mutations {
-        match random.below(3) {
-            0 => flip(&mut frame, 12, &mut random),
-            1 => set_boundary_bytes(&mut frame, 12, &mut random),
-            _ => cut(&mut frame, 14, &mut random),
-        }
+        mutate_frame(&mut frame, 12, &mut random);
     }
     Outbound { frame, must_forward: mutations == 0 && is_parsable }
 }

@@ -6,10 +6,10 @@
 
 mod checksums;
 mod connection;
-mod draft;
+pub(crate) mod draft;
 mod fixture;
 mod model;
-mod packet;
+pub(crate) mod packet;
 mod received;
 mod rejection;
 mod rig;
