@@ -5,7 +5,7 @@
 //! result and the table in `differences`. In the other direction, the kernel's vxlan device must deliver unchanged
 //! whatever the programs encapsulate.
 //!
-//! `services` checks the connection table against a model, and `paths` the fast path against the general path.
+//! `services` checks the connection table against a model, and `paths` the fast path against the slow path.
 
 mod cases;
 mod check;

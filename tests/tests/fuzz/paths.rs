@@ -1,4 +1,4 @@
-//! The fast path against the general path: the same frames go through two copies of the programs, of which one has the
+//! The fast path against the slow path: the same frames go through two copies of the programs, of which one has the
 //! fast path turned off. Verdict, bytes, mark, counters and connections must be the same.
 //!
 //! A scenario writes a `network` to the maps of both, and sends a few dozen frames of `traffic` through the `pair`.
@@ -52,7 +52,7 @@ pub(crate) fn run(grammar: &Grammar, seed: u64, results: &mut Results) -> Result
     let mut shares = Shares::default();
     let count = if overlay_lab::full() { FULL_SCENARIOS } else { SCENARIOS };
     let found = search(&mut pair, grammar, (seed, count), Network::random, &mut shares)?;
-    println!("paths: frames sent through the fast and the general path");
+    println!("paths: frames sent through the fast and the slow path");
     let mut rows = vec![["entry", "frames", "took the fast path"].map(str::to_owned).to_vec()];
     for ((_, name), (frames, fast)) in Entry::ALL.iter().zip(shares) {
         rows.push(vec![(*name).to_owned(), frames.to_string(), fast.to_string()]);
@@ -63,7 +63,7 @@ pub(crate) fn run(grammar: &Grammar, seed: u64, results: &mut Results) -> Result
     if let Some(found) = &found {
         report(seed, found)?;
     }
-    results.record("paths: the fast path and the general path agree", found.is_none());
+    results.record("paths: the fast path and the slow path agree", found.is_none());
     let is_fair = |&(frames, fast): &(u64, u64)| fast < frames && fast * 100 >= frames * MIN_FAST;
     results.record("paths: frames take both paths at every entry", shares.iter().all(is_fair));
     let caught = search(&mut pair, grammar, (seed, SCENARIOS), Network::faulty, &mut Shares::default())?;

@@ -1,4 +1,4 @@
-//! Shows which path a frame took. The general path records its decision in the per-CPU map `CONTEXT`; the fast path
+//! Shows which path a frame took. The slow path records its decision in the per-CPU map `CONTEXT`; the fast path
 //! writes less there, or nothing.
 //!
 //! aya reads a value only as a type of the same size, and this one's is private to the programs, hence `unsafe`.

@@ -110,7 +110,7 @@ impl Network {
         let mut port = port(&[], flag(self.is_host, host));
         port.slice = SLICE;
         kernel.set_port(&port);
-        let flags = flag(self.is_encrypted, Net::ENCRYPTED) | flag(self.is_published(), Net::PUBLISHED);
+        let flags = flag(self.is_encrypted, Net::ENCRYPTED);
         let mut net =
             Net::new(flags).with_gateways(Some(GATEWAY.v4), Some(GATEWAY.v6)).with_wireguard(WIREGUARD);
         net.slice = SLICE;

@@ -1,11 +1,8 @@
 //! The programs with and without the fast path, and the comparison of their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_common::{
-    conntrack::Seconds,
-    map::{Connection, ConnectionKey, PortTracking},
-};
+use overlay_common::{conntrack::Seconds, map::PortTracking, tcp};
 use overlay_tests::{
     fixture::DEVICE,
     frames::udp_v4,
@@ -20,8 +17,6 @@ use super::{
 
 /// Buffer size for an encapsulated frame.
 const BUFFER_SIZE: usize = 4096;
-/// How many bytes of a frame depend on its source port: the port itself, and a checksum.
-const PORT_BYTES: usize = 4;
 
 /// What the programs did with a frame.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,9 +34,6 @@ struct Programs {
     /// The counters at the last call of `take_counters`.
     counted: BTreeMap<Event, u64>,
 }
-
-/// The entries of each map of the connection table.
-type Table = [Vec<(ConnectionKey, Connection)>; 3];
 
 impl Programs {
     fn new(mut kernel: Kernel) -> Self {
@@ -82,58 +74,38 @@ impl Programs {
         self.counted.iter().map(increase).filter(|(_, by)| *by > 0).collect()
     }
 
-    fn table(&self) -> Table {
+    /// The entries of the connection table as text, without their times.
+    fn connections(&self) -> BTreeSet<String> {
         let maps = &self.kernel.services;
-        [&maps.assured, &maps.lru, &maps.lru_external]
-            .map(|map| map.iter().map(|entry| entry.expect("an entry")).collect())
-    }
-
-    fn replace_table(&mut self, old: &Table, new: &Table) {
-        let maps = &mut self.kernel.services;
-        for (index, map) in [&mut maps.assured, &mut maps.lru, &mut maps.lru_external].into_iter().enumerate()
+        let mut lines = BTreeSet::new();
+        for (name, map) in [("assured", &maps.assured), ("LRU", &maps.lru), ("external", &maps.lru_external)]
         {
-            for (key, _) in &old[index] {
-                map.remove(key).expect("an entry");
-            }
-            for (key, entry) in &new[index] {
-                map.insert(key, entry, 0).expect("an entry");
+            for entry in map {
+                let (key, mut entry) = entry.expect("an entry");
+                entry.progress.seen = Seconds(0);
+                // The other bits count the seconds in which SYNs arrived.
+                entry.progress.sent[0] &= tcp::FIN | tcp::ACK;
+                lines.insert(format!("{name}: {key:?} {entry:?}"));
             }
         }
+        lines
     }
-}
-
-/// A table's entries as sorted text, without their times. Without `with_ports`, also without random source ports.
-fn describe(table: &Table, with_ports: bool) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (map, entries) in table.iter().enumerate() {
-        for &(mut key, mut entry) in entries {
-            (entry.progress.seen, entry.id) = (Seconds(0), 0);
-            if !with_ports && entry.has(Connection::REPLY) && key.dst_port != entry.dst_port {
-                key.dst_port = [0; 2];
-            } else if !with_ports && !entry.has(Connection::REPLY) && key.src_port != entry.src_port {
-                entry.src_port = [0; 2];
-            }
-            lines.push(format!("map {map}: {key:?} {entry:?}"));
-        }
-    }
-    lines.sort();
-    lines
 }
 
 /// Both copies.
 pub(super) struct Pair {
     fast: Programs,
-    general: Programs,
+    slow: Programs,
 }
 
 impl Pair {
     pub(super) fn new() -> Self {
-        Self { fast: Programs::new(Kernel::empty()), general: Programs::new(Kernel::without_fast_path()) }
+        Self { fast: Programs::new(Kernel::empty()), slow: Programs::new(Kernel::without_fast_path()) }
     }
 
     /// Starts a scenario in a network without connections.
     pub(super) fn reset(&mut self, network: Network) {
-        for Programs { kernel, .. } in [&mut self.fast, &mut self.general] {
+        for Programs { kernel, .. } in [&mut self.fast, &mut self.slow] {
             network.write(kernel);
             kernel.services.clear(DEVICE);
             for port in OTHER_PORTS {
@@ -144,46 +116,29 @@ impl Pair {
 
     /// Runs a frame through both. Returns the output and whether the frame took the fast path, or the difference.
     pub(super) fn run(&mut self, frame: &Frame) -> Result<(Output, bool), String> {
-        let ((fast, fast_written), (general, general_written)) =
-            (self.fast.run(frame), self.general.run(frame));
+        let ((fast, fast_written), (slow, slow_written)) = (self.fast.run(frame), self.slow.run(frame));
         let summary = |output: &Output| (output.verdict, output.meta, output.bytes.len());
-        if summary(&fast) != summary(&general) {
-            return Err(format!("fast path {:?}, general path {:?}", summary(&fast), summary(&general)));
+        if summary(&fast) != summary(&slow) {
+            return Err(format!("fast path {:?}, slow path {:?}", summary(&fast), summary(&slow)));
         }
-        let different: Vec<usize> =
-            (0..fast.bytes.len()).filter(|at| fast.bytes[*at] != general.bytes[*at]).collect();
-        if !(different.is_empty() || different.len() <= PORT_BYTES && self.adopt_ports()?) {
-            return Err(format!("the bytes at {different:?} differ"));
+        if let Some(at) = fast.bytes.iter().zip(&slow.bytes).position(|(one, other)| one != other) {
+            return Err(format!("byte {at} differs"));
         }
-        Ok((general, fast_written < general_written))
+        Ok((slow, fast_written < slow_written))
     }
 
     /// Ends a scenario: checks that both have counted the same and have the same connections. Reading them for each frame
     /// would take most of the time.
     pub(super) fn finish(&mut self) -> Result<(), String> {
-        let (fast, general) = (self.fast.take_counters(), self.general.take_counters());
-        if fast != general {
-            return Err(format!("the counters differ: fast path {fast:?}, general path {general:?}"));
+        let (fast, slow) = (self.fast.take_counters(), self.slow.take_counters());
+        if fast != slow {
+            return Err(format!("the counters differ: fast path {fast:?}, slow path {slow:?}"));
         }
-        self.adopt_ports().map(drop)
-    }
-
-    /// Checks that the connections differ at most in random source ports. Makes those the same too, and returns whether
-    /// any differed.
-    fn adopt_ports(&mut self) -> Result<bool, String> {
-        let tables = [self.fast.table(), self.general.table()];
-        let [fast, general] = tables.each_ref().map(|table| describe(table, true));
-        if fast == general {
-            return Ok(false);
+        let (fast, slow) = (self.fast.connections(), self.slow.connections());
+        if fast != slow {
+            let (fast, slow) = (fast.difference(&slow).next(), slow.difference(&fast).next());
+            return Err(format!("the connections differ: fast path {fast:?}, slow path {slow:?}"));
         }
-        let [fast, general] = tables.each_ref().map(|table| describe(table, false));
-        if fast != general {
-            let only =
-                |one: &[String], other: &[String]| one.iter().find(|line| !other.contains(line)).cloned();
-            let (fast, general) = (only(&fast, &general), only(&general, &fast));
-            return Err(format!("the connections differ: fast path {fast:?}, general path {general:?}"));
-        }
-        self.fast.replace_table(&tables[0], &tables[1]);
-        Ok(true)
+        Ok(())
     }
 }

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// Few ports, so that flows clash, and low ones, which no flow gets after a clash. 67 and 547 are those of DHCP servers.
+/// Few ports, so that flows clash. 67 and 547 are those of DHCP servers.
 const PORTS: [u16; 16] = [80, 80, 80, 80, 80, 80, 80, 80, 80, 80, 81, 81, 81, 81, 67, 547];
 /// A mark of other software.
 const FOREIGN_MARK: u32 = 0x4000;

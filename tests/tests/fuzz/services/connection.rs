@@ -1,6 +1,6 @@
 //! What the model knows about one connection: the facts that its packets have shown so far.
 
-use super::packet::{ACK, FIN, Key, Packet, RST, SCTP, SYN, TCP, UDP};
+use super::packet::{ACK, FIN, Key, PSH, Packet, RST, SCTP, SYN, TCP, UDP};
 
 /// The sender of a packet, as an index.
 pub(crate) const CLIENT: usize = 0;
@@ -26,6 +26,8 @@ pub(crate) struct Connection {
     fins: [bool; 2],
     /// After a RST: which sides have sent since.
     since_reset: Option<[bool; 2]>,
+    /// What the client has sent since the server's last packet: data or a FIN, and how many SYNs.
+    unanswered: (bool, u32),
     /// It has had no packet since the scenario last let time pass.
     pub(crate) is_idle: bool,
 }
@@ -39,6 +41,7 @@ impl Connection {
             is_picked_up: packet.is_mid_stream(),
             fins: [false; 2],
             since_reset: None,
+            unanswered: (false, 0),
             is_idle: false,
         }
     }
@@ -46,6 +49,12 @@ impl Connection {
     /// Applies a packet from one side. `flags` is 0 unless it is TCP.
     pub(crate) fn update(&mut self, side: usize, flags: u8) {
         self.is_idle = false;
+        if flags & RST == 0 {
+            let (data, syns) = self.unanswered;
+            let (is_data, is_syn) = (flags & (PSH | FIN) != 0, flags & (SYN | ACK) == SYN);
+            self.unanswered =
+                if side == SERVER { (false, 0) } else { (data || is_data, syns + u32::from(is_syn)) };
+        }
         if flags & RST != 0 {
             (self.since_reset, self.fins) = (Some([false; 2]), [false; 2]);
         } else if let Some(has_sent) = &mut self.since_reset {
@@ -88,6 +97,13 @@ impl Connection {
     /// Whether a SYN with its tuple starts another connection.
     pub(crate) fn is_closing(&self) -> bool {
         self.is_closed() || self.fins.contains(&true)
+    }
+
+    /// Whether a SYN takes it from a removed backend: an established one stays while the backend answers. `None` if that
+    /// depends on the seconds in which earlier SYNs arrived.
+    pub(crate) fn moves_at_syn(&self) -> Option<bool> {
+        let (data, syns) = self.unanswered;
+        if !self.is_established() || data && self.is_idle { Some(true) } else { (syns < 2).then_some(false) }
     }
 
     /// Whether it gives up its tuple to the connection that a packet opens.

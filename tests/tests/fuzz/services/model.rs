@@ -76,7 +76,7 @@ impl Kind {
         (Self::FormerBackend, "from a flow's former backend"),
         (Self::Untouched, "for the container, without a flow"),
         (Self::Malformed, "malformed"),
-        (Self::Unchecked, "neighbour discovery, not checked here"),
+        (Self::Unchecked, "not checked: neighbour discovery, or timing"),
     ];
 }
 
@@ -173,19 +173,23 @@ impl Model {
     }
 
     /// The translation of a flow, unless this packet must open the flow anew.
-    pub(crate) fn current(&self, key: &Key, is_syn: bool) -> Option<Translation> {
+    pub(crate) fn current(&mut self, key: &Key, is_syn: bool) -> Option<Translation> {
         let translation = *self.translations.get(key)?;
-        if is_syn && self.connections[&translation.connection].is_closing() {
+        let connection = &self.connections[&translation.connection];
+        if is_syn && connection.is_closing() {
             return None;
         }
-        // An open TCP connection stays with a removed backend.
-        let may_move = translation.side == CLIENT && (is_syn || key.protocol != TCP);
         let has = |endpoint: &EndpointAddrs, ip| ip_like(endpoint, ip) == ip;
         let is_removed = self.services.iter().any(|service| {
             has(&service.vip, key.peer.ip)
                 && !service.backends.iter().any(|backend| has(backend, translation.to[1].ip))
         });
-        (!(may_move && is_removed)).then_some(translation)
+        if !is_removed || translation.side == SERVER || key.protocol == TCP && !is_syn {
+            return Some(translation);
+        }
+        let moves = if is_syn { connection.moves_at_syn() } else { Some(true) };
+        self.is_unsure |= moves.is_none();
+        (moves == Some(false)).then_some(translation)
     }
 
     /// Opens the connection of a packet, in place of those that had its key or its translated tuple.

@@ -14,6 +14,7 @@ pub(crate) const SCTP: u8 = 132;
 pub(crate) const FIN: u8 = 1;
 pub(crate) const SYN: u8 = 2;
 pub(crate) const RST: u8 = 4;
+pub(crate) const PSH: u8 = 8;
 pub(crate) const ACK: u8 = 16;
 
 /// One end of a flow. For ICMP echo, the port of the end that sends the requests is the identifier, and the other is 0.
@@ -30,6 +31,13 @@ pub(crate) struct Key {
     /// The container's end.
     pub(crate) own: End,
     pub(crate) peer: End,
+}
+
+impl Key {
+    /// Whether the container's packets are echo replies.
+    pub(crate) const fn is_echo_reply(&self) -> bool {
+        matches!(self.protocol, ICMP | ICMPV6) && self.peer.port != 0
+    }
 }
 
 /// Whether a packet is a fragment, with the datagram's identification.

@@ -91,6 +91,8 @@ impl Model {
             return check_delivery(frame, &translation.apply(packet, frame), output, kind);
         }
         match service {
+            _ if self.is_unsure => Ok(Kind::Unchecked),
+            Some(_) if key.is_echo_reply() => rejection::refused(frame, packet, output),
             Some(service) => self.choose(frame, packet, key, service, output),
             None => self.direct(frame, packet, key, output),
         }

@@ -15,7 +15,7 @@ use super::{
     draft::{Draft, payload},
     fixture::{ENDPOINTS, LOCAL, REMOTE, ROUTER, ip_like},
     model::{Model, own_mac},
-    packet::{ACK, End, FIN, FlowInfo, ICMP, ICMPV6, Key, Packet, RST, SCTP, SYN, TCP, UDP},
+    packet::{ACK, End, FIN, FlowInfo, ICMP, ICMPV6, Key, PSH, Packet, RST, SCTP, SYN, TCP, UDP},
 };
 use crate::grammar::pick;
 
@@ -126,6 +126,7 @@ fn some_flags(random: &mut Random) -> u8 {
         3 => RST,
         4 => SYN | ACK,
         5 => random.next() as u8 & !SYN,
+        6..9 => PSH | ACK,
         _ => ACK,
     }
 }
@@ -266,18 +267,13 @@ fn mutated(random: &mut Random, frame: Vec<u8>, is_allowed: impl Fn(&[u8]) -> bo
     if is_allowed(&other) { other } else { frame }
 }
 
-/// Whether a host could send this frame: it sends no SYN on a tuple for which it is already the server, and no echo reply
-/// to a VIP that has sent it no request.
+/// Whether a host could send this frame: it sends no SYN on a tuple for which it is already the server.
 fn is_allowed(model: &Model) -> impl Fn(&[u8]) -> bool {
     |frame| {
         let Some(packet) = Packet::read(frame) else { return true };
         let FlowInfo::Ends([own, peer]) = packet.flow else { return true };
         let key = Key { protocol: packet.ip.protocol, own, peer };
         let is_server = model.translations.get(&key).is_some_and(|translation| translation.side == SERVER);
-        let is_echo_reply = matches!(key.protocol, ICMP | ICMPV6) && peer.port != 0;
-        if is_echo_reply && !is_server && model.service_of(frame).is_some() {
-            return false;
-        }
         // A truncated packet may be assigned a backend before the truncation is noticed.
         if packet.is_syn() {
             return !is_server && !packet.is_truncated;
