@@ -51,7 +51,7 @@ use aya_ebpf::{
     bindings::{TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_UNSPEC, xdp_action},
     programs::{TcContext, XdpContext},
 };
-use overlay_common::{DropReason, map::Port, mark};
+use overlay_common::{DropReason, map::{Fdb, Port}, mark};
 
 use crate::packet::{ETH, Packet};
 
@@ -150,7 +150,7 @@ pub fn send(ctx: &TcContext) -> i32 {
         pkt.set_priority(0);
         helpers::send_copy_ingress(&pkt, port)
     } else {
-        helpers::send_copy(&pkt, mark)
+        deliver::copy(&pkt, Fdb::local(mark))
     };
     if is_sent { 0 } else { TC_ACT_SHOT }
 }
