@@ -6,6 +6,7 @@
 
 mod address_pools;
 mod agent;
+mod agent_config;
 mod agent_status;
 mod child;
 mod cluster_key;
@@ -45,7 +46,7 @@ pub use self::{
 
 /// Removes the driver's and the plugin's files from the state directory, and the directory itself if it is then empty.
 pub fn remove_files(state_dir: &Path) -> io::Result<()> {
-    for name in [store::FILE, saved_node::FILE, dirs::OWNER, dirs::CONFIG] {
+    for name in [store::FILE, saved_node::FILE, dirs::OWNER, dirs::CONFIG, settings::FILE] {
         files::remove(&state_dir.join(name))?;
     }
     log::remove(state_dir)?;

@@ -13,12 +13,9 @@ use super::{
     key::{self, DeriveError, FetchError, Grant, Grants, Identity, IdentityError, KEY_PORT, Manager},
     saved_node::SavedNode,
 };
-use crate::{
-    config::GOSSIP_PORT,
-    gossip::{
-        bootstrap::{self, BootstrapError},
-        transport::{JoinToken, MAX_SEEDS, TokenError},
-    },
+use crate::gossip::{
+    bootstrap::{self, BootstrapError},
+    transport::{JoinToken, MAX_SEEDS, TokenError},
 };
 
 /// Timeout for fetching the key from one manager.
@@ -67,12 +64,13 @@ pub(super) async fn obtain(
     engine: &Dockerd,
     member: &Member,
     configured: Option<&str>,
+    gossip_port: u16,
     state_dir: &Path,
 ) -> Result<NodeSettings, KeyError> {
     let (token, settings) = match configured {
         Some(configured) => (configured.parse().map_err(KeyError::Set)?, NodeSettings::default()),
         None => {
-            let Grant { token, name, port } = from_swarm(engine, member).await?;
+            let Grant { token, name, port } = from_swarm(engine, member, gossip_port).await?;
             (token, NodeSettings { name: Some(name), port })
         }
     };
@@ -81,7 +79,7 @@ pub(super) async fn obtain(
 }
 
 /// Gets the key from the swarm's managers.
-async fn from_swarm(engine: &Dockerd, member: &Member) -> Result<Grant, KeyError> {
+async fn from_swarm(engine: &Dockerd, member: &Member, gossip_port: u16) -> Result<Grant, KeyError> {
     // Ask the other managers first: only they know the current key if it has been rotated.
     let mut last_error = KeyError::NoManager;
     let others = || member.managers.iter().filter(|manager| manager.node_id != member.node_id);
@@ -97,7 +95,7 @@ async fn from_swarm(engine: &Dockerd, member: &Member) -> Result<Grant, KeyError
     let secrets = engine.secrets().await?;
     let key = key::derive(&secrets.manager_token, &secrets.cluster_id)?;
     let others = others().map(|manager| manager.addr.ip());
-    let seeds = std::iter::once(member.addr).chain(others).take(MAX_SEEDS).map(|ip| (ip, GOSSIP_PORT).into());
+    let seeds = std::iter::once(member.addr).chain(others).take(MAX_SEEDS).map(|ip| (ip, gossip_port).into());
     let token = JoinToken::new(key, seeds.collect())?;
     let name = engine.name_of(&member.node_id).await?.unwrap_or_else(|| member.name.clone());
     Ok(Grant { token, name, port: member.port })

@@ -14,6 +14,7 @@ use tokio::{
 
 use super::{
     agent::AgentClient,
+    agent_config::AgentConfig,
     agent_status::AgentStatus,
     child::Supervised,
     cluster_key::{self, KeyServer, NodeSettings},
@@ -34,7 +35,7 @@ use crate::{
         client::{Client, TIMEOUT},
         socket_path,
     },
-    config::LogFormat,
+    config::{GOSSIP_PORT, LogFormat},
     docker::PluginSettings,
     gossip::bootstrap,
     logging,
@@ -58,24 +59,44 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(12);
 pub fn run(paths: &Paths, settings: &PluginSettings) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
-        // Bind before the chroot: the engine looks for the socket in the plugin's own file system.
-        let listener =
-            server::bind(Path::new(SOCKET)).with_context(|| format!("cannot listen at {SOCKET}"))?;
+        // Bind before the chroot: the engine looks for the socket in the plugin's own file system. Without the socket,
+        // `docker plugin enable` fails, which is the only way to refuse a setting.
+        let listener = settings.check().is_ok().then(|| server::bind(Path::new(SOCKET)));
+        let listener = listener.transpose().with_context(|| format!("cannot listen at {SOCKET}"))?;
         let data_root = find_engine::enter_host()?;
         let claimed = dirs::claim(paths, &data_root)?;
         let paths = &claimed.paths;
         let log = Log::open(&paths.state_dir)
             .with_context(|| format!("cannot write to the state directory {}", paths.state_dir.display()))?;
-        logging::init_with(LogFormat::Text, log.clone(), false);
+        let config = settings.resolve(&paths.state_dir);
+        let is_json = config.as_ref().is_ok_and(|config| config.string("log.format") == Some("json"));
+        logging::init_with(if is_json { LogFormat::Json } else { LogFormat::Text }, log.clone(), false);
         tracing::info!(data_root = %data_root.display(), state_dir = %paths.state_dir.display(), "the plugin starts");
-        serve(listener, paths, settings, (log, Dockerd::of(&data_root))).await
+        match config {
+            Ok(config) => {
+                let listener = listener.context("the driver has no socket")?;
+                serve(listener, paths, (settings, config), (log, Dockerd::of(&data_root))).await
+            }
+            Err(error) => {
+                drop(listener);
+                refuse(&error).await
+            }
+        }
     })
+}
+
+/// Logs why the plugin cannot start, and waits to be stopped: the engine would restart it in a tight loop.
+async fn refuse(error: &anyhow::Error) -> anyhow::Result<ExitCode> {
+    let mut term = signal(SignalKind::terminate())?;
+    tracing::error!("{error:#}");
+    term.recv().await;
+    Ok(ExitCode::FAILURE)
 }
 
 async fn serve(
     listener: UnixListener,
     paths: &Paths,
-    settings: &PluginSettings,
+    (settings, config): (&PluginSettings, AgentConfig),
     (log, engine): (Log, Dockerd),
 ) -> anyhow::Result<ExitCode> {
     let (mut term, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -99,6 +120,7 @@ async fn serve(
     let mut watcher = SwarmWatcher {
         paths: paths.clone(),
         settings: settings.clone(),
+        config,
         log,
         status,
         engine,
@@ -129,6 +151,7 @@ fn install_command(state_dir: &Path) -> io::Result<()> {
 struct SwarmWatcher {
     paths: Paths,
     settings: PluginSettings,
+    config: AgentConfig,
     log: Log,
     status: AgentStatus,
     engine: Dockerd,
@@ -195,9 +218,10 @@ impl SwarmWatcher {
             port: self.node.as_ref().and_then(|node| node.port),
         };
         if !bootstrap::ring_path(state_dir).exists() {
-            granted = cluster_key::obtain(&self.engine, member, self.settings.key(), state_dir).await?;
+            let port = self.config.port("cluster.gossip.port").unwrap_or(GOSSIP_PORT);
+            granted = cluster_key::obtain(&self.engine, member, self.settings.key(), port, state_dir).await?;
         }
-        let name = self.settings.name().map(str::to_owned).or(granted.name);
+        let name = self.config.string("node.name").map(str::to_owned).or(granted.name);
         // The engine reports it only once, after startup.
         let data_path = self.driver.data_path().or(self.node.as_ref().and_then(|node| node.data_path));
         let next = SavedNode {
@@ -237,7 +261,7 @@ impl SwarmWatcher {
     }
 
     fn start(&mut self, node: &SavedNode) {
-        if let Err(error) = node.configure(&self.paths, self.settings.encrypted(), self.settings.egress()) {
+        if let Err(error) = node.configure(&self.paths, self.config.clone()) {
             self.status.set(&format!("cannot write {}: {error}", self.paths.config.display()));
             return;
         }

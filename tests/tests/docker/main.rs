@@ -32,6 +32,7 @@ mod restart;
 mod scenario;
 mod serve;
 mod services;
+mod settings;
 mod standalone;
 mod steady;
 mod tables;

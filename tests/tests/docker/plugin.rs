@@ -3,12 +3,13 @@
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
     docker::{CONVERGE_TIMEOUT, DockerLab, until},
-    skip,
+    full, skip,
 };
 
 use crate::{
     plugin_crash::crash_and_recover,
     scenario::{NET, all_reach, plugin, swarm, web_and_clients},
+    settings::{check_config, check_invalid_config, enable_with_config, metrics},
     steady::Steady,
 };
 
@@ -26,6 +27,10 @@ fn plugin_crash_and_upgrade_lose_no_packets() -> Result<()> {
     all_reach(&lab)?;
     let steady = Steady::start(&lab, NET, [0, 1])?;
     crash_and_recover(&lab, &steady)?;
+    let configured = lab.engine(1)?;
+    ensure!(metrics(configured).is_err(), "/metrics is served by default");
+    disable(&lab, 1)?;
+    enable_with_config(&lab, configured)?;
     for host in [1, 0] {
         disable(&lab, host)?;
         steady.check_flowing().context("with the plugin disabled")?;
@@ -33,6 +38,10 @@ fn plugin_crash_and_upgrade_lose_no_packets() -> Result<()> {
         // There is no registry to pull from, so replace the plugin under the same name, as `docker plugin upgrade`
         // does.
         let engine = lab.engine(host)?;
+        // The engine waits 10 s for the plugin's socket.
+        if full() {
+            check_invalid_config(&lab, engine)?;
+        }
         engine.docker(&["plugin", "rm", "--force", &lab.driver])?;
         engine.docker(&["plugin", "create", &lab.driver, &dir.to_string_lossy()])?;
         engine.docker(&["plugin", "enable", &lab.driver])?;
@@ -40,6 +49,7 @@ fn plugin_crash_and_upgrade_lose_no_packets() -> Result<()> {
         updated(&lab)?;
         all_reach(&lab).context("with the new plugin")?;
     }
+    check_config(configured).context("after the upgrade")?;
     steady.assert_none_lost("plugin")
 }
 

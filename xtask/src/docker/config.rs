@@ -37,6 +37,12 @@ pub(super) fn json() -> Value {
                 "settable": ["value"],
                 "value": ""
             },
+            // It has no default value, so that the plugin can tell unset from empty.
+            {
+                "name": "CONFIG",
+                "description": "keys of overlay.toml, like connections.max=1000000,metrics.listen=127.0.0.1:9641",
+                "settable": ["value"]
+            },
             { "name": "RUST_LOG", "description": "the log filter", "settable": ["value"], "value": "info" }
         ],
         // The plugin needs the engine's socket (recreated at every engine start), the swarm certificates, bpffs for
