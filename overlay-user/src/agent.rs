@@ -130,7 +130,12 @@ async fn serve(paths: &Paths, config: Config) -> anyhow::Result<ExitCode> {
 
 fn open_options(config: &Config) -> anyhow::Result<OpenOptions> {
     let by = preflight::attach_mode(config.node.hooks)?;
-    Ok(OpenOptions { trace_sample: config.trace.sample, attach_mode: by, ..OpenOptions::default() })
+    Ok(OpenOptions {
+        trace_sample: config.trace.sample,
+        attach_mode: by,
+        connections: config.connections,
+        ..OpenOptions::default()
+    })
 }
 
 /// Handles events until a signal arrives.

@@ -3,6 +3,7 @@
 mod args;
 mod cluster;
 mod commands;
+mod connections;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod docker;
@@ -104,6 +105,7 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         | Command::Publish(_)
         | Command::Node(_)
         | Command::Events(_)
+        | Command::Connections(_)
         | Command::Drops(_)
         | Command::Dump(_) => {
             finish_remote(commands::run(&cli.paths, &cli.command).map(|text| (text, ExitCode::SUCCESS)))

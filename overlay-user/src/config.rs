@@ -5,13 +5,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::util::{
-    document::{Document, DocumentError, Table, Value},
-    text_file,
-    words::{quoted, suggestion},
+use crate::{
+    kernel::datapath::connections::ConnectionSettings,
+    util::{
+        document::{Document, DocumentError, Table, Value},
+        text_file,
+        words::{quoted, suggestion},
+    },
 };
 
 mod api;
+mod connections;
 mod egress;
 mod encryption;
 mod firewall;
@@ -60,6 +64,8 @@ pub struct Config {
     pub firewall: FirewallSection,
     /// `[cluster]`
     pub cluster: ClusterSection,
+    /// `[connections]`
+    pub connections: ConnectionSettings,
     /// `[api]`
     pub api: ApiSection,
     /// `[log]`
@@ -182,6 +188,7 @@ impl Config {
             "egress",
             "firewall",
             "cluster",
+            "connections",
             "api",
             "log",
             "metrics",
@@ -201,6 +208,7 @@ impl Config {
             vxlan: read_vxlan(&root)?,
             encryption: encryption::read(&root)?,
             cluster: cluster?,
+            connections: connections::read(&root)?,
             api: api::read(&root)?,
             egress: egress::read(&root)?,
             firewall: firewall::read(&root, engine)?,

@@ -167,6 +167,9 @@ problem_codes! {
     LimitBypassed, "limit_bypassed", Degraded,
         "a chained `bandwidth` CNI plugin set limits on a device that the traffic bypasses",
         "remove that plugin from the CNI configuration, and give its capability to overlay-cni";
+    TableFull, "table_full", Degraded,
+        "the connection table or the external clients' quota is full, or refused a connection in the last 10 s",
+        "raise connections.max or connections.max_external in overlay.toml, and restart the agent";
 
     // Host access, egress and published ports.
     Host, "host", Degraded,

@@ -1,10 +1,13 @@
 //! The agent's implementation of the API.
 
+mod connections;
 mod endpoints;
 mod resources;
 mod runtime;
 
 use std::{collections::BTreeMap, future::Future, path::Path, sync::Arc};
+
+use tokio::sync::Mutex;
 
 use self::runtime::Runtimes;
 use super::{Shared, health::Heartbeat, report, underlay};
@@ -12,10 +15,11 @@ use crate::{
     api::{
         server::{ApiError, ApiResult, Control},
         types::{
-            Accepted, Change, DropInfo, EndpointAdd, EndpointLabels, IpamFault, IpamInfo, KeyInfo,
-            KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate, NetworkInfo,
-            NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish, PublishedCreate, PublishedInfo,
-            Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, Status, Table,
+            Accepted, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd, EndpointLabels,
+            IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased,
+            NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish,
+            PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo,
+            ServicePut, Status, Table,
         },
     },
     cluster::InvalidPort,
@@ -28,11 +32,13 @@ use crate::{
 pub(super) struct Handle {
     agent: Shared,
     runtimes: Arc<Runtimes>,
+    /// Held while the connection table is read, so that concurrent requests take one thread.
+    connection_scan: Arc<Mutex<()>>,
 }
 
 impl Handle {
     pub(super) fn new(agent: Shared, run_dir: &Path, heartbeat: Heartbeat) -> Self {
-        Self { agent, runtimes: Arc::new(Runtimes::new(run_dir, heartbeat)) }
+        Self { agent, runtimes: Arc::new(Runtimes::new(run_dir, heartbeat)), connection_scan: Arc::default() }
     }
 
     /// The engine, for calls that must not hold the agent's lock.
@@ -330,6 +336,10 @@ impl Control for Handle {
     async fn drops(&self) -> ApiResult<Vec<DropInfo>> {
         let agent = &mut *self.agent.lock().await;
         Ok(report::drops(&agent.state, agent.reconciler.datapath.drops()?))
+    }
+
+    async fn connections(&self, query: ConnectionQuery) -> ApiResult<ConnectionList> {
+        self.list_connections(query).await
     }
 
     async fn dump(&self, table: Table) -> ApiResult<Vec<Row>> {

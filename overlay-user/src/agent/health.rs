@@ -1,17 +1,19 @@
 //! The node's health: current problems, notes from plugins, the event history and liveness.
 
+mod connections;
 mod heartbeat;
 mod history;
 mod notify;
 
-use std::path::Path;
+use std::{path::Path, time::Instant};
 
-use self::history::History;
+use self::{connections::ConnectionLimits, history::History};
 pub(super) use self::{heartbeat::Heartbeat, notify::Notify};
 use super::clock::unix_time;
 use crate::{
     api::types::{self, Change, ChangeKind, NodeInfo, NodeState},
     cluster::Cluster,
+    kernel::datapath::connections::ConnectionUsage,
     problem::{Problem, ProblemCode},
     tables::event::Event,
 };
@@ -25,12 +27,18 @@ pub(super) struct Health {
     notes: Vec<types::Problem>,
     /// At most one for each code.
     problems: Vec<Problem>,
+    connection_limits: ConnectionLimits,
 }
 
 impl Health {
     /// Loads the history from the state directory.
     pub(super) fn open(state_dir: &Path) -> Self {
-        Self { history: History::open(state_dir), notes: Vec::new(), problems: Vec::new() }
+        Self {
+            history: History::open(state_dir),
+            notes: Vec::new(),
+            problems: Vec::new(),
+            connection_limits: ConnectionLimits::default(),
+        }
     }
 
     /// Records a problem, replacing any other with its code. Logs it unless the message is unchanged.
@@ -65,6 +73,12 @@ impl Health {
 
     pub(super) fn problems(&self) -> &[Problem] {
         &self.problems
+    }
+
+    /// Reports or clears the problem of a full connection table.
+    pub(super) fn check_connections(&mut self, usage: ConnectionUsage) {
+        let problem = self.connection_limits.check(usage, Instant::now());
+        self.update(ProblemCode::TableFull, problem);
     }
 
     /// Replaces the notes and logs the new ones.

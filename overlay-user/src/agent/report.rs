@@ -1,5 +1,6 @@
 //! Converts the state and the kernel's tables to the API's types.
 
+mod connections;
 mod nodes;
 mod services;
 mod tables;
@@ -8,7 +9,12 @@ use std::collections::BTreeSet;
 
 use overlay_common::{DropReason, Vni};
 
-pub(super) use self::{nodes::nodes, services::services, tables::dump};
+pub(super) use self::{
+    connections::{ConnectionCollector, Filter},
+    nodes::nodes,
+    services::services,
+    tables::dump,
+};
 use super::endpoints::{Binding, Bindings};
 use crate::{
     api::{

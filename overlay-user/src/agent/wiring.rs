@@ -167,6 +167,7 @@ impl Agent {
         self.sync_mtus().await;
         self.sync_node_name().await;
         self.underlay.check_paths(&self.state, &*self.engine, &mut self.health).await;
+        self.check_connections();
         self.check_engine().await;
         self.record_nodes().await;
         self.health.save_history();

@@ -4,10 +4,11 @@ use super::{
     error::ApiResult,
     runtime::RuntimeControl,
     types::{
-        Accepted, Change, DropInfo, EndpointAdd, EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall,
-        KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo,
-        NodeKey, Notes, Ping, PortsPublish, PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo,
-        Row, ServiceCreate, ServiceInfo, ServicePut, Status, Table,
+        Accepted, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd, EndpointLabels, IpamFault,
+        IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate,
+        NetworkInfo, NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish, PublishedCreate,
+        PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, Status,
+        Table,
     },
 };
 use crate::kernel::netns::NamespaceFds;
@@ -126,6 +127,8 @@ pub trait Control: RuntimeControl + Clone + Send + Sync + 'static {
     fn key_remove(&self, id: String) -> impl Future<Output = ApiResult<()>> + Send;
     /// All drop counters, including those that are zero.
     fn drops(&self) -> impl Future<Output = ApiResult<Vec<DropInfo>>> + Send;
+    /// The tracked connections that match a query.
+    fn connections(&self, query: ConnectionQuery) -> impl Future<Output = ApiResult<ConnectionList>> + Send;
     /// The rows of a datapath table, read from the kernel.
     fn dump(&self, table: Table) -> impl Future<Output = ApiResult<Vec<Row>>> + Send;
 }

@@ -1,6 +1,7 @@
 //! Request handlers. Their doc comments and attributes become the OpenAPI document, and their names its operation IDs.
 //! `openapi` adds the error responses.
 
+pub(super) mod connections;
 pub(super) mod endpoints;
 pub(super) mod published;
 pub(super) mod routes;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     control::Control,
     error::ApiResult,
-    types::{DropInfo, NodeState, Status},
+    types::{ConnectionStatus, DropInfo, NodeState, Status},
 };
 
 /// <https://prometheus.io/docs/instrumenting/exposition_formats/>
@@ -31,6 +31,9 @@ pub(super) async fn collect(control: &impl Control) -> ApiResult<String> {
     let mut page = Page::default();
     page.single("ready", "1 if this node can provide container networking.", is_ready.into());
     page.status(&status);
+    if let Some(connections) = &status.connections {
+        page.connections(connections);
+    }
     page.drops(&drops, &networks.iter().map(|network| network.name.as_str()).collect());
     let count = |state| nodes.iter().filter(|node| node.state == state).count() as u64;
     let by_state = NODE_STATES.map(|(state, name)| ([name], count(state)));
@@ -61,6 +64,31 @@ impl Page {
             "External changes that were repaired.",
             ["kind"],
             by_key(&audit.by_kind),
+        );
+    }
+
+    fn connections(&mut self, table: &ConnectionStatus) {
+        self.single(
+            "connections_established",
+            "Established TCP connections in the table.",
+            table.established,
+        );
+        self.single(
+            "connections_external",
+            "Established TCP connections of external clients.",
+            table.external,
+        );
+        self.single("connections_max", "The limit of established connections.", table.max.into());
+        self.single("connections_max_external", "The external clients' quota.", table.max_external.into());
+        let refused = [
+            (["max"], table.refused.saturating_sub(table.refused_external)),
+            (["max_external"], table.refused_external),
+        ];
+        self.family(
+            "connections_refused_total",
+            "Packets of new connections dropped at a limit.",
+            ["limit"],
+            refused,
         );
     }
 

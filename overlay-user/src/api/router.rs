@@ -40,6 +40,7 @@ pub(super) fn router<C: Control>(control: C, admins: Admins) -> Router {
         .routes(routes!(handlers::key_use))
         .routes(routes!(handlers::drops))
         .routes(routes!(handlers::dump))
+        .routes(routes!(handlers::connections::connections))
         .routes(routes!(handlers::networks, handlers::network_create))
         .routes(routes!(handlers::network, handlers::network_delete))
         .routes(routes!(handlers::endpoints, handlers::endpoint_add))

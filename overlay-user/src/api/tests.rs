@@ -2,6 +2,7 @@
 
 mod access;
 mod aliases;
+mod connections;
 mod fake;
 mod openapi;
 mod overload;

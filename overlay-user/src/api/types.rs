@@ -4,6 +4,7 @@
 pub(super) mod aliases;
 mod attachment;
 mod cluster;
+mod connection;
 mod docker;
 mod dump;
 mod ipam;
@@ -16,6 +17,10 @@ pub use attachment::{Attachment, AttachmentInfo};
 pub use cluster::{
     Accepted, Change, ChangeKind, GossipStatus, KeyInfo, KeyInstall, KeyInstalled, NodeInfo, NodeKey,
     NodeState, Ping,
+};
+pub use connection::{
+    ConnectionInfo, ConnectionKind, ConnectionList, ConnectionProtocol, ConnectionQuery, ConnectionState,
+    ConnectionStatus,
 };
 pub use docker::{EndpointLabels, NetworkLabel, Notes};
 pub use dump::{FdbRow, FloodRow, NeighRow, PortRow, Row, Table, VtepRow};
@@ -65,6 +70,9 @@ pub struct Status {
     /// Gossip status, if the engine is `gossip`.
     #[serde(default)]
     pub gossip: Option<GossipStatus>,
+    /// The fill of the connection table; absent in older agents.
+    #[serde(default)]
+    pub connections: Option<ConnectionStatus>,
     /// Object counts.
     pub counts: Counts,
     /// The version of the agent.

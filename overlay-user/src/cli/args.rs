@@ -1,12 +1,15 @@
 //! Commands and flags. The doc comments here are the `--help` text.
 
+mod connections;
 mod docker;
 mod key;
+mod parse;
 mod publish;
 mod route;
 mod service;
 
 pub(super) use self::{
+    connections::Connections,
     docker::{Docker, Gc},
     key::Key,
     publish::{Publish, PublishAdd},
@@ -15,8 +18,7 @@ pub(super) use self::{
 };
 use crate::{agent::AgentArgs, api::types::Table, paths::Paths};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use overlay_common::{MacAddr, Vni};
-use std::{net::IpAddr, path::PathBuf, str::FromStr as _};
+use std::{net::IpAddr, path::PathBuf};
 
 #[derive(Debug, Parser)]
 #[command(name = "overlay", version, about = "An eBPF VXLAN overlay network for containers")]
@@ -72,6 +74,9 @@ pub(super) enum Command {
     /// Show recent cluster events
     #[command(after_help = "Example: overlay events --last 20")]
     Events(Events),
+    /// List the service connections that this node tracks
+    #[command(after_help = "Example: overlay connections --service web --state established")]
+    Connections(Connections),
     /// Show drop counters by reason and network
     #[command(after_help = "Example: overlay drops --all -o json")]
     Drops(Drops),
@@ -156,7 +161,7 @@ pub(super) struct Prefix {
     /// Network name
     pub(super) network: String,
     /// Prefix in CIDR notation
-    #[arg(value_parser = cidr)]
+    #[arg(value_parser = parse::cidr)]
     pub(super) prefix: String,
     #[command(flatten)]
     pub(super) output: Output,
@@ -216,10 +221,10 @@ pub(super) struct NetworkCreate {
     /// Network name
     pub(super) name: String,
     /// VXLAN network identifier, 1 to 16777215 [default: a free VNI]
-    #[arg(long, value_name = "N", value_parser = vni)]
+    #[arg(long, value_name = "N", value_parser = parse::vni)]
     pub(super) vni: Option<u32>,
     /// Subnet in CIDR notation (repeatable)
-    #[arg(long = "subnet", value_name = "CIDR", value_parser = cidr)]
+    #[arg(long = "subnet", value_name = "CIDR", value_parser = parse::cidr)]
     pub(super) subnets: Vec<String>,
     /// Gateway address, served by every node for its local containers (repeatable)
     #[arg(long = "gateway", value_name = "IP")]
@@ -280,10 +285,10 @@ pub(super) struct EndpointAdd {
     #[arg(long, value_name = "NAME")]
     pub(super) ifname: Option<String>,
     /// IPv4 or IPv6 address (repeatable)
-    #[arg(long = "ip", value_name = "ADDR[/LEN]", value_parser = address)]
+    #[arg(long = "ip", value_name = "ADDR[/LEN]", value_parser = parse::address)]
     pub(super) ips: Vec<String>,
     /// MAC address
-    #[arg(long, value_name = "MAC", value_parser = mac)]
+    #[arg(long, value_name = "MAC", value_parser = parse::mac)]
     pub(super) mac: Option<String>,
     /// Endpoint name
     #[arg(long, value_name = "NAME")]
@@ -366,32 +371,4 @@ pub(super) enum Format {
     Table,
     /// JSON
     Json,
-}
-
-fn vni(text: &str) -> Result<u32, String> {
-    let number: u32 = text.parse().map_err(|_| format!("VNI {text} is outside 1..{}", Vni::MAX))?;
-    Vni::new(number).map(Vni::get).map_err(|error| error.to_string())
-}
-
-fn cidr(text: &str) -> Result<String, String> {
-    let example = "write it like 10.1.0.0/24 or fd00:1::/64";
-    let net = ipnet::IpNet::from_str(text).map_err(|_| format!("not a subnet; {example}"))?;
-    if net.trunc() == net {
-        Ok(text.to_owned())
-    } else {
-        Err(format!("has host bits set; use {}", net.trunc()))
-    }
-}
-
-fn address(text: &str) -> Result<String, String> {
-    let valid = text.parse::<IpAddr>().is_ok() || ipnet::IpNet::from_str(text).is_ok();
-    if valid {
-        Ok(text.to_owned())
-    } else {
-        Err("not an address; write it like 10.1.0.1/24 or fd00:1::1/64".into())
-    }
-}
-
-fn mac(text: &str) -> Result<String, String> {
-    MacAddr::from_str(text).map(|mac| mac.to_string()).map_err(|error| error.to_string())
 }

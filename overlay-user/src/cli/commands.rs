@@ -5,7 +5,7 @@ use super::{
         self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Network,
         NetworkCreate, Node, Output, Prefix,
     },
-    key, output, publish, resource, route, service, status,
+    connections, key, output, publish, resource, route, service, status,
 };
 use crate::{
     api::{
@@ -95,6 +95,7 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
                 })
             }
             Command::Ipam(command) => ipam(&client, command).await,
+            Command::Connections(args) => connections::run(&client, args).await,
             Command::Drops(args) => drops(&client, args).await,
             Command::Dump(args) => dump(&client, args).await,
             Command::Agent(_)

@@ -1,7 +1,9 @@
 //! Text output of `overlay status`.
 
 use super::table::fields;
-use crate::api::types::{Audit, GossipStatus, Health, Problem, Program, SourceStatus, Status, StatusNode};
+use crate::api::types::{
+    Audit, ConnectionStatus, GossipStatus, Health, Problem, Program, SourceStatus, Status, StatusNode,
+};
 use std::{collections::BTreeMap, io::IsTerminal as _, time::SystemTime};
 
 /// Maximum number of devices listed by name for one program. More are only counted.
@@ -34,6 +36,7 @@ fn render(status: &Status, colour: bool, now: SystemTime) -> String {
         ("ports", format!("{} attached here", counts.ports)),
         ("programs", programs(&status.programs)),
         ("frames", frames(&status.forwarded)),
+        ("tracked", status.connections.as_ref().map_or_else(String::new, connections)),
         ("audit", audit(&status.audit, now)),
         ("problems", problems(&status.problems)),
         ("notes", problems(&status.notes)),
@@ -52,6 +55,11 @@ fn frames(forwarded: &BTreeMap<String, u64>) -> String {
     let counts: Vec<_> =
         forwarded.iter().map(|(what, count)| format!("{count} {}", what.replace('_', " "))).collect();
     counts.join(", ")
+}
+
+fn connections(table: &ConnectionStatus) -> String {
+    let ConnectionStatus { established, external, max, max_external, refused, .. } = table;
+    format!("{established} of {max} connections, {external} of {max_external} external, {refused} refused")
 }
 
 fn node(node: &StatusNode) -> String {
@@ -176,6 +184,14 @@ mod tests {
                 column: Some(1),
             },
             gossip: None,
+            connections: Some(ConnectionStatus {
+                established: 9,
+                external: 4,
+                max: 64,
+                max_external: 48,
+                refused: 7,
+                refused_external: 5,
+            }),
             counts: Counts { nodes: 3, networks: 2, endpoints: 6, services: 1, ports: 2 },
             version: "0.1.0".into(),
             abi: 1,
@@ -193,6 +209,7 @@ cluster   3 nodes, 2 networks, 6 endpoints, 1 services
 ports     2 attached here
 programs  from_container (id 7), tcx ingress of ova, ovb
 frames    3 to local
+tracked   9 of 64 connections, 4 of 48 external, 7 refused
 audit     3 runs, 3 repaired (2 fdb, 1 link), last 4 s ago
 problems  source: the file is broken
             fix: repair it

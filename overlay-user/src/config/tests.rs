@@ -277,6 +277,8 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
         "cluster.file",
         "cluster.gossip",
         "cluster.kubernetes",
+        "connections",
+        "connections.timeouts",
         "api",
         "egress",
         "firewall",
@@ -286,11 +288,12 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
     ] {
         let before = if table == "node" { "" } else { "[node]\nunderlay = \"eth0\"" };
         let keys = valid_keys(before, &format!("[{table}]")).into_iter().map(|key| format!("{table}.{key}"));
-        expected.extend(
-            keys.filter(|key| {
-                !matches!(key.as_str(), "cluster.file" | "cluster.gossip" | "cluster.kubernetes")
-            }),
-        );
+        expected.extend(keys.filter(|key| {
+            !matches!(
+                key.as_str(),
+                "cluster.file" | "cluster.gossip" | "cluster.kubernetes" | "connections.timeouts"
+            )
+        }));
     }
     assert_eq!(documented_keys(&text), expected);
     let example = examples(&text)[0];

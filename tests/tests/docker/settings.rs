@@ -11,10 +11,12 @@ use overlay_lab::docker::{CONVERGE_TIMEOUT, DockerLab, Engine, until};
 use crate::cli::refused;
 
 const LISTEN: &str = "127.0.0.1:9641";
+/// More than any default.
+const MAX: u32 = 600_000;
 
 /// Enables a disabled plugin with agent settings, and checks them.
 pub(crate) fn enable_with_config(lab: &DockerLab, engine: &Engine) -> Result<()> {
-    let config = format!("CONFIG=metrics.listen={LISTEN}");
+    let config = format!("CONFIG=connections.max={MAX} metrics.listen={LISTEN}");
     engine.docker(&["plugin", "set", &lab.driver, &config])?;
     engine.docker(&["plugin", "enable", &lab.driver])?;
     check_config(engine)
@@ -24,7 +26,7 @@ pub(crate) fn enable_with_config(lab: &DockerLab, engine: &Engine) -> Result<()>
 pub(crate) fn check_config(engine: &Engine) -> Result<()> {
     until("the agent has the settings", CONVERGE_TIMEOUT, || {
         let page = metrics(engine)?;
-        ensure!(page.contains("\noverlay_ready 1\n"), "the metrics are {page}");
+        ensure!(page.contains(&format!("\noverlay_connections_max {MAX}\n")), "the metrics are {page}");
         Ok(())
     })
 }

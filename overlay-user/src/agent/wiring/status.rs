@@ -18,6 +18,8 @@ impl Agent {
     pub(in crate::agent) fn status(&mut self) -> ApiResult<Status> {
         self.encryption.recheck_unreachable(&self.state, &mut self.health);
         let programs = self.reconciler.datapath.programs()?;
+        let connections = self.reconciler.datapath.connections().usage()?;
+        self.health.check_connections(connections);
         let problems = self.problems();
         let state = &self.state;
         let (underlay, error, cluster) = (state.underlay(), state.source_error(), state.cluster());
@@ -52,6 +54,7 @@ impl Agent {
                 column: error.and_then(|error| error.column),
             },
             gossip: None,
+            connections: Some(connections.into()),
             counts: Counts {
                 nodes: cluster.map_or(0, |cluster| cluster.nodes.len()),
                 networks: cluster.map_or(0, |cluster| cluster.networks.len()),
@@ -108,6 +111,14 @@ impl Agent {
     pub(in crate::agent) async fn check_engine(&mut self) {
         for (code, problem) in self.engine.check_health().await {
             self.health.update(code, problem);
+        }
+    }
+
+    /// Records whether the connection table is full.
+    pub(super) fn check_connections(&mut self) {
+        match self.reconciler.datapath.connections().usage() {
+            Ok(usage) => self.health.check_connections(usage),
+            Err(error) => tracing::warn!(%error, "cannot read the fill of the connection table"),
         }
     }
 

@@ -12,13 +12,14 @@ use crate::{
     api::{
         server::{ApiError, ApiResult, Control},
         types::{
-            Accepted, Audit, BackendInfo, BackendState, BlockInfo, Change, ChangeKind, Counts, DropInfo,
-            EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, FdbRow, FloodRow, GossipStatus, Health,
-            IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased,
-            NeighRow, NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo, NodeKey, NodeState, Notes, Ping,
-            PortInfo, PortRow, PortsPublish, Problem, Program, PublishedCreate, PublishedInfo, PublishedPort,
-            Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, SourceStatus,
-            Status, StatusNode, SubnetInfo, Table, VtepRow,
+            Accepted, Audit, BackendInfo, BackendState, BlockInfo, Change, ChangeKind, ConnectionList,
+            ConnectionQuery, Counts, DropInfo, EndpointAdd, EndpointInfo, EndpointLabels, EndpointState,
+            FdbRow, FloodRow, GossipStatus, Health, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled,
+            LabelledEndpoint, Lease, Leased, NeighRow, NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo,
+            NodeKey, NodeState, Notes, Ping, PortInfo, PortRow, PortsPublish, Problem, Program,
+            PublishedCreate, PublishedInfo, PublishedPort, Reserve, RouteCreate, RouteInfo, Row,
+            ServiceCreate, ServiceInfo, ServicePut, SourceStatus, Status, StatusNode, SubnetInfo, Table,
+            VtepRow,
         },
     },
     kernel::netns::NamespaceFds,
@@ -186,6 +187,7 @@ pub(super) fn status() -> Status {
             limits: BTreeMap::from([("nodes".to_owned(), 512)]),
             counters: BTreeMap::from([("received".to_owned(), 9)]),
         }),
+        connections: Some(super::connections::USAGE),
         counts: Counts::default(),
         version: "0".into(),
         abi: 1,
@@ -317,12 +319,10 @@ impl Control for Fake {
     async fn node_forget(&self, name: String) -> ApiResult<()> {
         if name == "h2" { Ok(()) } else { Err(ApiError::not_found(format!("there is no node {name:?}"))) }
     }
-
     async fn ping(&self, to: String) -> ApiResult<Ping> {
         let vtep = "10.88.0.2".to_owned();
         Ok(Ping { node: to, vtep, rtt_us: Some(310), mtu: Some(1450), problem: None })
     }
-
     async fn nodes(&self) -> ApiResult<Vec<NodeInfo>> {
         Ok(vec![node()])
     }
@@ -387,6 +387,9 @@ impl Control for Fake {
     }
     async fn drops(&self) -> ApiResult<Vec<DropInfo>> {
         Ok(drops())
+    }
+    async fn connections(&self, query: ConnectionQuery) -> ApiResult<ConnectionList> {
+        Ok(super::connections::list(query))
     }
     async fn dump(&self, table: Table) -> ApiResult<Vec<Row>> {
         Ok(rows(table))

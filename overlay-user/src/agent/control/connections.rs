@@ -1,0 +1,53 @@
+//! Lists the connection table without holding the agent's lock.
+
+use std::sync::Arc;
+
+use super::{Handle, only_match};
+use crate::{
+    agent::report::{ConnectionCollector, Filter},
+    api::{
+        server::{ApiError, ApiResult, Control as _},
+        types::{ConnectionList, ConnectionQuery},
+    },
+    cluster::ServiceId,
+};
+
+impl Handle {
+    pub(super) async fn list_connections(&self, query: ConnectionQuery) -> ApiResult<ConnectionList> {
+        let mut filter =
+            Filter { protocol: query.protocol, state: query.state, limit: query.limit, ..Filter::default() };
+        if let Some(network) = query.network {
+            filter.network = Some(self.network(network).await?.name);
+        }
+        if let Some(endpoint) = &query.endpoint {
+            filter.endpoint = Some(self.find_endpoint(endpoint).await?);
+        }
+        if let Some(service) = &query.service {
+            filter.service = Some(self.find_service(service).await?);
+        }
+        let scan = Arc::clone(&self.connection_scan).lock_owned().await;
+        let (table, mut collector) = {
+            let agent = self.agent.lock().await;
+            (agent.reconciler.datapath.connections(), ConnectionCollector::new(&agent.state, filter))
+        };
+        let listed = tokio::task::spawn_blocking(move || {
+            // The scan continues if the client disconnects, so it owns the guard.
+            let _scan = scan;
+            table.for_each(|connection| collector.add(&connection))?;
+            Ok(collector.finish())
+        });
+        listed
+            .await
+            .unwrap_or_else(|error| Err(ApiError::failed(format!("the agent failed: {error}; see its log"))))
+    }
+
+    /// Finds a service that is in effect, by ID or unique name.
+    async fn find_service(&self, name: &str) -> ApiResult<ServiceId> {
+        let agent = self.agent.lock().await;
+        let ids = || agent.state.cluster().into_iter().flat_map(|cluster| cluster.services.keys());
+        match ids().find(|id| id.to_string() == name) {
+            Some(id) => Ok(id.clone()),
+            None => only_match(ids().filter(|id| id.name() == name), "service", name).cloned(),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Detects that the connection table, or the external clients' quota of it, is full.
+
+use std::time::{Duration, Instant};
+
+use crate::{
+    kernel::datapath::connections::ConnectionUsage,
+    problem::{Problem, ProblemCode},
+};
+
+/// How long a refusal is reported. A table under load is full only for moments, which a sample would miss.
+const REPORT_TIME: Duration = Duration::from_secs(10);
+
+/// The recent refusals of each limit.
+#[derive(Default)]
+pub(super) struct ConnectionLimits {
+    table: Refusals,
+    quota: Refusals,
+}
+
+#[derive(Default)]
+struct Refusals {
+    /// The counter at the last check. It survives restarts, so its first value says nothing about the present.
+    count: Option<u64>,
+    increased_at: Option<Instant>,
+}
+
+impl Refusals {
+    /// Records the counter, and returns whether it increased recently.
+    fn observe(&mut self, count: u64, now: Instant) -> bool {
+        if self.count.replace(count).is_some_and(|before| count > before) {
+            self.increased_at = Some(now);
+        }
+        self.increased_at.is_some_and(|at| now.duration_since(at) < REPORT_TIME)
+    }
+}
+
+impl ConnectionLimits {
+    /// The problem, if any. Its message has no counter, because each new message is logged.
+    pub(super) fn check(&mut self, usage: ConnectionUsage, now: Instant) -> Option<Problem> {
+        let ConnectionUsage { established, external, max, max_external, refused, refused_external } = usage;
+        let is_table_full = self.table.observe(refused, now) || established >= max.into();
+        let is_quota_full = self.quota.observe(refused_external, now) || external >= max_external.into();
+        let table = || format!("the connection table is full (connections.max = {max})");
+        let quota =
+            || format!("the external clients' quota is full (connections.max_external = {max_external})");
+        let (message, keys) = match (is_table_full, is_quota_full) {
+            (false, false) => return None,
+            (true, false) => {
+                (format!("{}, so new TCP connections to services are dropped", table()), "connections.max")
+            }
+            (false, true) => (
+                format!("{}, so their new TCP connections are dropped", quota()),
+                "connections.max_external, which defaults to 3/4 of connections.max,",
+            ),
+            (true, true) => (
+                format!("{} and {}, so new TCP connections to services are dropped", table(), quota()),
+                "connections.max and connections.max_external",
+            ),
+        };
+        let fix = format!(
+            "raise {keys} in overlay.toml (Swarm: CONFIG; Helm: extraConfig) and restart the agent; \
+             `overlay connections` lists the clients"
+        );
+        Some(Problem::new(ProblemCode::TableFull, message).with_fix(fix))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDLE: ConnectionUsage = ConnectionUsage {
+        established: 63,
+        external: 47,
+        max: 64,
+        max_external: 48,
+        refused: 5,
+        refused_external: 5,
+    };
+
+    #[test]
+    fn a_full_limit_is_named_until_there_is_room() {
+        let (mut limits, now) = (ConnectionLimits::default(), Instant::now());
+        for (established, external, expected) in [
+            (64, 47, "raise connections.max in "),
+            (63, 48, "raise connections.max_external, "),
+            (64, 48, "raise connections.max and connections.max_external in "),
+        ] {
+            let problem = limits.check(ConnectionUsage { established, external, ..IDLE }, now).expect("full");
+            assert!(problem.fix.starts_with(expected), "{}", problem.fix);
+            assert_eq!(limits.check(IDLE, now), None);
+        }
+    }
+
+    #[test]
+    fn refusals_are_reported_only_while_they_are_recent() {
+        for (usage, expected) in [
+            (ConnectionUsage { refused: 6, ..IDLE }, "(connections.max = 64)"),
+            (ConnectionUsage { refused_external: 6, ..IDLE }, "(connections.max_external = 48)"),
+        ] {
+            let (mut limits, now) = (ConnectionLimits::default(), Instant::now());
+            assert_eq!(limits.check(IDLE, now), None, "refusals before the agent started");
+            let problem = limits.check(usage, now).expect("a refusal");
+            assert!(problem.message.contains(expected), "{}", problem.message);
+            assert_eq!(limits.check(usage, now + REPORT_TIME / 2), Some(problem));
+            assert_eq!(limits.check(usage, now + REPORT_TIME), None);
+        }
+    }
+}
