@@ -51,7 +51,11 @@ use aya_ebpf::{
     bindings::{TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_UNSPEC, xdp_action},
     programs::{TcContext, XdpContext},
 };
-use overlay_common::{DropReason, map::{Fdb, Port}, mark};
+use overlay_common::{
+    DropReason,
+    map::{Fdb, Port},
+    mark,
+};
 
 use crate::packet::{ETH, Packet};
 

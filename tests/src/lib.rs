@@ -2,6 +2,7 @@
 
 #![expect(missing_docs, reason = "only tests use it, and many names are self-explanatory")]
 
+pub mod connections;
 pub mod fixture;
 pub mod fleet;
 pub mod frames;

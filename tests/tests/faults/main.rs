@@ -13,6 +13,7 @@ mod foreign_pins;
 mod gone;
 mod kill;
 mod pins;
+mod previous_release;
 mod repair;
 mod second;
 mod snapshot;

@@ -1,4 +1,5 @@
 //! Kubernetes Services on a mock API server, alone, beside the real kube-proxy, and compared with it.
 
+mod fixed_source_port;
 mod node;
 mod smoke;

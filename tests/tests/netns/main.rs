@@ -5,6 +5,7 @@
 mod access;
 mod anchor;
 mod clsact;
+mod connections;
 mod connectivity;
 mod contract;
 mod dad;

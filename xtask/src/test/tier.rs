@@ -21,6 +21,8 @@ pub(super) enum Tier {
     Matrix,
     /// Traffic during agent crashes, upgrades, and damage to maps and files.
     Faults,
+    /// Service connections under lasting load, backend churn and agent restarts.
+    Soak,
     /// Convergence of simulated clusters under loss, partitions and crashes.
     Sim,
     /// Real agents in a gossip cluster: convergence and failures.
@@ -52,7 +54,7 @@ pub(super) enum Tier {
 impl Tier {
     /// The tiers that CI runs. `Vm` is left out because emulation on a busy machine exceeds the tests' timeouts, `Decoders`
     /// because it recompiles all crates, and `Kubernetes` and `Conformance` because they need micromamba.
-    pub(super) const CI: [Self; 17] = [
+    pub(super) const CI: [Self; 18] = [
         // These run while the programs are built. `Unit` is last because its doctests wait for cargo's lock.
         Self::Sim,
         Self::Prog,
@@ -67,6 +69,7 @@ impl Tier {
         Self::Hosts,
         Self::Cni,
         Self::KubeProxy,
+        Self::Soak,
         Self::Matrix,
         Self::Fuzz,
         Self::Corpus,
@@ -99,6 +102,7 @@ impl Tier {
             Self::Corpus => "corpus",
             Self::Matrix => "matrix",
             Self::Faults => "faults",
+            Self::Soak => "soak",
             Self::Sim => "sim",
             Self::Cluster => "cluster",
             Self::Hosts => "hosts",
@@ -128,6 +132,7 @@ impl Tier {
             | Self::Corpus
             | Self::Matrix
             | Self::Faults
+            | Self::Soak
             | Self::Compat
             | Self::Hosts
             | Self::Cluster => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols],
@@ -153,7 +158,7 @@ impl Tier {
             // These mostly wait. When the tier runs alone, each test gets all CPUs, so its figures are meaningful.
             Self::Netns | Self::Hosts | Self::KubeProxy => Some(if concurrent { 3 } else { 1 }),
             // These need the CPUs, and the last test of `faults` prints the figures of the others.
-            Self::Peer | Self::Faults | Self::Cluster | Self::Compat => Some(1),
+            Self::Peer | Self::Faults | Self::Soak | Self::Cluster | Self::Compat => Some(1),
             // Container engines wait a lot: two tests at a time take two thirds of the time.
             Self::Docker | Self::Cni => Some(2),
             Self::Unit

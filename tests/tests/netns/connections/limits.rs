@@ -1,0 +1,101 @@
+//! A full table, a full quota of external clients, and a change of size.
+
+use std::{io::ErrorKind, net::SocketAddr, time::Duration};
+
+use overlay_lab::{Host, scaled};
+use overlay_tests::{
+    connections::{Client, Connection, End, Listeners, Site, TIMEOUT, assert_alive, published, usage, vip},
+    support::{Drops, wait_for, wait_healthy},
+};
+
+use super::{MAX, MAX_EXTERNAL, PORT, close, open, wait_until_empty};
+
+/// Opens connections until the host refuses one. Panics unless `limit` fit, and `status` then names `setting`.
+fn fill(
+    host: &Host,
+    listeners: &mut Listeners,
+    (client, to): (&Client, SocketAddr),
+    limit: usize,
+    setting: &str,
+) -> Vec<Connection> {
+    let (drops, refused) = (Drops::read(host), usage(host).refused);
+    let client = client.within(scaled(Duration::from_millis(200)));
+    let mut connections = Vec::new();
+    let error = loop {
+        match listeners.open(&client, to) {
+            Ok(connection) => connections.push(connection),
+            Err(error) => break error,
+        }
+        assert!(connections.len() <= limit, "more than {limit} connections fit");
+    };
+    assert_eq!((connections.len(), error.kind()), (limit, ErrorKind::TimedOut), "{error}");
+    assert_ne!(drops.since(host).total("table_full"), 0, "the SYN is counted");
+    wait_for(&format!("status names {setting}"), TIMEOUT, || {
+        let problems = host.status().expect("status")["problems"].to_string();
+        problems.contains(&format!("{setting} = {limit}"))
+    });
+    assert!(usage(host).refused > refused);
+    assert_eq!(host.status().expect("status")["state"], "degraded");
+    assert_alive(&mut connections, "while new ones are refused");
+    connections
+}
+
+pub(super) fn full_quota_refuses_only_external_clients(site: &mut Site) {
+    site.set_backends(&["c"]);
+    wait_until_empty(site);
+    let (host, mut listeners) = (&site.lab.hosts[0], Listeners::new(&site.lab, PORT));
+    let to = published(1, 0, PORT);
+    let mut connections =
+        fill(host, &mut listeners, (&site.external, to), MAX_EXTERNAL, "connections.max_external");
+    assert_eq!(usage(host).external, MAX_EXTERNAL);
+    listeners.short(&site.internal, vip(0, PORT), End::Client).expect("a container still connects");
+    close(connections.split_off(MAX_EXTERNAL - 1));
+    connections.push(listeners.open(&site.external, to).expect("the place of a closed connection is free"));
+    close(connections);
+}
+
+pub(super) fn full_table_refuses_until_connections_close(site: &mut Site) {
+    site.set_backends(&["b", "c"]);
+    wait_until_empty(site);
+    let (host, mut listeners) = (&site.lab.hosts[0], Listeners::new(&site.lab, PORT));
+    let to = vip(1, PORT);
+    let mut connections = fill(host, &mut listeners, (&site.internal, to), MAX, "connections.max");
+    close(connections.split_off(MAX - 1));
+    connections.push(listeners.open(&site.internal, to).expect("the place of a closed connection is free"));
+    close(connections);
+}
+
+/// `status` reports refusals for 10 s.
+pub(super) fn status_recovers(site: &mut Site) {
+    wait_healthy(&site.lab, Duration::from_secs(30));
+}
+
+pub(super) fn resizing_keeps_connections(site: &mut Site) {
+    site.set_backends(&["c"]);
+    wait_until_empty(site);
+    let mut listeners = Listeners::new(&site.lab, PORT);
+    let paths = [site.internal_paths(PORT), site.external_paths(PORT)].concat();
+    let mut connections = open(&mut listeners, &paths, 200);
+    // Without its entry, a connection would go to another backend.
+    site.set_backends(&["b", "d"]);
+    for max in [2 * MAX, MAX] {
+        let before = usage(&site.lab.hosts[0]);
+        site.configure(max, MAX_EXTERNAL);
+        let host = &mut site.lab.hosts[0];
+        host.stop_agent().and_then(|()| host.start_agent()).expect("restarted");
+        wait_healthy(&site.lab, TIMEOUT);
+        let after = usage(&site.lab.hosts[0]);
+        assert_eq!(
+            (after.max, after.established, after.external),
+            (max, before.established, before.external)
+        );
+        assert_alive(&mut connections, &format!("with max = {max}"));
+        if max > MAX {
+            close(open(&mut listeners, &site.internal_paths(PORT), MAX + 100));
+            wait_for("the others are closed", TIMEOUT, || {
+                usage(&site.lab.hosts[0]).established == before.established
+            });
+        }
+    }
+    close(connections);
+}
