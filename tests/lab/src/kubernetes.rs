@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | node `hN` | 10.88.0.N | `fd88::N` |
 //! | its pods, from .3 | 10.244.N.0/24 | `fd00:244:N::/64` |
-//! | ClusterIPs | 10.96.0.0/16 | `fd00:96::/112` |
+//! | ClusterIP addresses | 10.96.0.0/16 | `fd00:96::/112` |
 //! | external IPs that `outside` routes to `hN` | 198.18.N.0/24 | `fd00:18:N::/64` |
 //! | `server`: the API server, and external backends | 10.88.0.253 | `fd88::fd` |
 //! | `outside`: external clients, and the nodes' default gateway | 10.88.0.254 | `fd88::fe` |

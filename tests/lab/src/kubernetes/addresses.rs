@@ -10,7 +10,7 @@ pub const OUTSIDE: Addresses = underlay(254);
 pub const SERVER: Addresses = underlay(253);
 /// The ranges that contain all pod CIDRs.
 pub const CLUSTER_CIDRS: [&str; 2] = ["10.244.0.0/16", "fd00:244::/32"];
-/// The ranges of ClusterIPs.
+/// The ranges from which each ClusterIP is taken.
 pub const SERVICE_CIDRS: [&str; 2] = ["10.96.0.0/16", "fd00:96::/112"];
 
 /// An address of each family.
@@ -67,7 +67,7 @@ pub const fn pod(node: usize, index: usize) -> Addresses {
     in_pod_cidr(node, index as u8 + 3)
 }
 
-/// The ClusterIPs with this number.
+/// The ClusterIP of each family with this number.
 pub const fn cluster_ip(number: u16) -> Addresses {
     let [high, low] = number.to_be_bytes();
     Addresses { v4: Ipv4Addr::new(10, 96, high, low), v6: Ipv6Addr::new(0xfd00, 0x96, 0, 0, 0, 0, 0, number) }

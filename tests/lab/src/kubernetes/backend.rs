@@ -16,8 +16,8 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use rustix::{
-    event::{PollFd, PollFlags, Timespec, poll},
-    net::{listen, sockopt},
+    event::{PollFd, PollFlags, poll},
+    net::{Shutdown, listen, shutdown, sockopt},
 };
 
 use crate::{Netns, load::spawn_high_priority};
@@ -25,8 +25,6 @@ use crate::{Netns, load::spawn_high_priority};
 /// As the first byte of a request over TCP, these make the server close or reset the connection without a reply.
 pub(super) const CLOSE: u8 = b'c';
 pub(super) const RESET: u8 = b'r';
-/// How often the server checks whether it was dropped.
-const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// Large enough that a burst of requests is not dropped.
 const BACKLOG: i32 = 4096;
 const RECEIVE_BUFFER: usize = 16 << 20;
@@ -35,6 +33,7 @@ const RECEIVE_BUFFER: usize = 16 << 20;
 #[derive(Debug)]
 pub struct Backend {
     stop: Arc<AtomicBool>,
+    listener: TcpListener,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -53,7 +52,7 @@ impl Backend {
         tcp.set_nonblocking(true)?;
         udp.set_nonblocking(true)?;
         let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+        let (stopped, listener) = (Arc::clone(&stop), tcp.try_clone()?);
         let mut server =
             Server { name: name.to_owned(), tcp, udp, clients: Vec::new(), buffer: vec![0; 1 << 16] };
         let thread = spawn_high_priority(move || {
@@ -61,13 +60,15 @@ impl Backend {
                 server.serve_ready();
             }
         });
-        Ok(Self { stop, thread: Some(thread) })
+        Ok(Self { stop, listener, thread: Some(thread) })
     }
 }
 
 impl Drop for Backend {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
+        // This wakes the thread.
+        let _ = shutdown(&self.listener, Shutdown::Both);
         if let Some(thread) = self.thread.take() {
             // A panic in it was printed when it happened.
             let _ = thread.join();
@@ -98,7 +99,7 @@ impl Server {
             .chain([self.tcp.as_fd(), self.udp.as_fd()]);
         let mut fds: Vec<_> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         // After an interruption, nothing is ready.
-        let _ = poll(&mut fds, Some(&TICK));
+        let _ = poll(&mut fds, None);
         let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
         let mut ready = ready.into_iter();
         self.clients

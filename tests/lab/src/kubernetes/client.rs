@@ -22,6 +22,9 @@ pub const SMALL: usize = 64;
 /// How long [`ask`] waits, before scaling.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Path MTU discovery that takes more errors than this does not converge.
+const MAX_MTU_ERRORS: u8 = 8;
+
 /// A transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -100,6 +103,7 @@ pub struct Connection {
     error: Option<Errno>,
     request: Vec<u8>,
     sent: usize,
+    mtu_errors: u8,
     reply: Vec<u8>,
     outcome: Outcome,
 }
@@ -120,7 +124,16 @@ impl Connection {
         }
         let error = net::connect(&socket, &to).err().filter(|error| *error != Errno::INPROGRESS);
         let (request, reply) = (Vec::new(), Vec::new());
-        Ok(Self { socket, protocol, error, request, sent: 0, reply, outcome: Outcome::TimedOut })
+        Ok(Self {
+            socket,
+            protocol,
+            error,
+            request,
+            sent: 0,
+            mtu_errors: 0,
+            reply,
+            outcome: Outcome::TimedOut,
+        })
     }
 
     /// Its source port.
@@ -199,7 +212,10 @@ impl Connection {
         match result {
             Ok(()) | Err(Errno::AGAIN) => {}
             // Path MTU discovery: the kernel fragments the next datagram.
-            Err(Errno::MSGSIZE) => self.resend(),
+            Err(Errno::MSGSIZE) if self.mtu_errors < MAX_MTU_ERRORS => {
+                self.mtu_errors += 1;
+                self.resend();
+            }
             // A netfilter rule of this host dropped or rejected the datagram. A rejection also sends an ICMP error.
             Err(Errno::PERM) => self.sent = self.request.len(),
             Err(error) => self.outcome = failure(error),

@@ -70,7 +70,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// The port on its ClusterIPs and external addresses.
+    /// The port on its ClusterIP and external addresses.
     pub const PORT: u16 = 80;
 
     /// A Service of type ClusterIP.
