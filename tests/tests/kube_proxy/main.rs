@@ -2,4 +2,6 @@
 
 mod fixed_source_port;
 mod node;
+mod path_mtu;
 mod smoke;
+mod start_order;

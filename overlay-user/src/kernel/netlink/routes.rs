@@ -7,6 +7,7 @@ use super::{
     Host, UnderlayError, UnderlaySelect,
     links::{Link, UnderlayLink, mac_of},
     socket::{RtnlError, Verb},
+    veth::is_host_ifname,
 };
 use crate::{
     cluster::Vteps,
@@ -59,6 +60,8 @@ pub(super) struct Route {
     via: IpAddr,
     /// The route's MTU, as configured or learned by path MTU discovery.
     mtu: Option<u16>,
+    /// Whether the route expires, as a learned MTU does.
+    expires: bool,
 }
 
 impl Host {
@@ -126,6 +129,8 @@ impl Host {
         let mut cached = std::mem::take(&mut self.routes);
         // The kernel does not announce the removal of IPv4 routes when a device goes down (`fib_disable_ip`).
         cached.retain(|_, route| links.get(&route.ifindex).is_some_and(|link| link.operational));
+        let ports = links.values().filter(|link| is_host_ifname(&link.name));
+        let network_mtus: BTreeSet<_> = ports.map(Link::mtu_u16).collect();
         for vtep in remote {
             let route = match cached.get(vtep) {
                 Some(route) => Some(*route),
@@ -138,7 +143,10 @@ impl Host {
             };
             let (source_mac, mtu) = (link.mac.unwrap_or(MacAddr::ZERO), link.mtu_u16());
             let mac = neighbours.get(&(route.ifindex, route.via)).and_then(|neighbour| neighbour.mac);
-            let inner_mtu = vxlan::inner_mtu(*vtep, route.mtu.map_or(mtu, |route| route.min(mtu)));
+            // A peer reports a network's MTU when it forwards one of our packets to a published port, and the kernel
+            // caches that for the peer's address. If the path really has that MTU, the probes find it.
+            let route_mtu = route.mtu.filter(|mtu| !(route.expires && network_mtus.contains(mtu)));
+            let inner_mtu = vxlan::inner_mtu(*vtep, route_mtu.map_or(mtu, |route| route.min(mtu)));
             let Route { ifindex, via, .. } = route;
             next_hops.insert(*vtep, NextHop { ifindex, via, mac, source_mac, inner_mtu });
         }
@@ -267,7 +275,7 @@ pub(super) fn route_of_reply(reply: RouteNetlinkMessage, vtep: IpAddr) -> Option
     }
     let mut ifindex = None;
     let mut via = vtep;
-    let mut mtu = None;
+    let (mut mtu, mut expires) = (None, false);
     for attribute in message.attributes {
         if let RouteAttribute::Oif(index) = attribute {
             ifindex = Some(Ifindex(index));
@@ -275,12 +283,14 @@ pub(super) fn route_of_reply(reply: RouteNetlinkMessage, vtep: IpAddr) -> Option
             via = ip_of(&gateway).unwrap_or(via);
         } else if let RouteAttribute::Metrics(metrics) = attribute {
             mtu = metrics.iter().find_map(mtu_of);
+        } else if let RouteAttribute::CacheInfo(info) = attribute {
+            expires = info.expires != 0;
         } else if let RouteAttribute::Via(_) = attribute {
             // A gateway of the other family (RFC 8950) is unsupported: the template needs a next hop of its own family.
             return None;
         }
     }
-    Some(Route { ifindex: ifindex?, via, mtu })
+    Some(Route { ifindex: ifindex?, via, mtu, expires })
 }
 
 fn mtu_of(metric: &RouteMetric) -> Option<u16> {
