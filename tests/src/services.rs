@@ -50,7 +50,7 @@ impl ServiceMaps {
             ports: take(ebpf, "CT_PORTS"),
         };
         this.configure(|config| {
-            (config.timeouts, config.max, config.max_external) = (Timeouts::DEFAULT, 2048, 1024)
+            (config.timeouts, config.max, config.max_external) = (Timeouts::DEFAULT, 2048, 1024);
         });
         this
     }

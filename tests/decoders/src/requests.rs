@@ -17,10 +17,11 @@ use overlay_user::{
         socket::ApiSocket,
         socket_path,
         types::{
-            Accepted, AttachmentInfo, Change, DropInfo, EndpointAdd, EndpointLabels, IpamFault, IpamInfo,
-            KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate, NetworkInfo,
-            NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish, PublishedCreate, PublishedInfo,
-            Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, Status, Table,
+            Accepted, AttachmentInfo, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd,
+            EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease,
+            Leased, NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish,
+            PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo,
+            ServicePut, Status, Table,
         },
     },
     kernel::netns::NamespaceFds,
@@ -111,6 +112,9 @@ impl RuntimeControl for StubAgent {
 
 impl Control for StubAgent {
     async fn status(&self) -> ApiResult<Status> {
+        refused()
+    }
+    async fn connections(&self, _: ConnectionQuery) -> ApiResult<ConnectionList> {
         refused()
     }
     async fn networks(&self) -> ApiResult<Vec<NetworkInfo>> {

@@ -79,7 +79,7 @@ fn forward_rules_follow_the_policy_and_stay_last() {
         site.host.run(&["sh", "-c", &both]).expect("done")
     };
     let sync = || {
-        site.host.enter(|| firewall::sync_forward_rules(&[device(BLUE)])).expect("inside").expect("synced")
+        site.host.enter(|| firewall::sync_forward_rules(&[device(BLUE)])).expect("inside").expect("synced");
     };
     let ours = || iptables("-S FORWARD").matches("overlay").count();
     let egress = || query(site.peer(BLUE), addresses(OUTSIDE, PEER), PORT);

@@ -61,7 +61,7 @@ pub(super) fn is_large_enough(dir: &Path, settings: &ConnectionSettings) -> bool
 
 /// The time by the programs' clock.
 fn now() -> Seconds {
-    Seconds(clock_gettime(ClockId::MonotonicCoarse).tv_sec as u32)
+    Seconds(clock_gettime(ClockId::MonotonicCoarse).tv_sec.cast_unsigned() as u32)
 }
 
 /// A handle of the connection table. Its methods do not wait for each other for longer than a batch of entries.

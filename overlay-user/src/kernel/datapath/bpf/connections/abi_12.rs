@@ -23,6 +23,7 @@ use crate::kernel::datapath::DatapathError;
 
 type RawKey = [u8; 48];
 type RawFlow = [u8; 32];
+type Kind = fn(MapData) -> Map;
 
 /// Bits of `FlowKey::view`; without `OUTSIDE` it is the endpoint's view.
 const OUTSIDE: u8 = 1;
@@ -66,7 +67,7 @@ struct Flow {
 /// Reads the flows pinned in a directory.
 pub(super) fn read(dir: &Path, now: Seconds) -> Result<Contents, DatapathError> {
     let mut flows = HashMap::new();
-    let kinds: [(_, fn(MapData) -> Map); 3] =
+    let kinds: [(_, Kind); 3] =
         [("RECENT", Map::LruHashMap), ("GUESTS", Map::LruHashMap), ("FLOWS", Map::HashMap)];
     // `FLOWS` comes last, because its entries override those of `RECENT`.
     for (name, kind) in kinds {

@@ -166,12 +166,12 @@ impl TableMaps {
     fn correct_count(&mut self, before: &ConntrackUsage, kept: [u64; 2]) -> Result<(), DatapathError> {
         let after = self.usage()?;
         self.update_config(|config| {
-            for class in 0..2 {
+            for (class, kept) in kept.into_iter().enumerate() {
                 let counted = after.added[class].wrapping_sub(after.removed[class]).cast_signed();
                 let changes =
                     [after.added[class] - before.added[class], after.removed[class] - before.removed[class]];
                 config.adjustment[class] =
-                    plausible(counted + config.adjustment[class], kept[class], changes) - counted;
+                    plausible(counted + config.adjustment[class], kept, changes) - counted;
             }
         })
     }
