@@ -28,9 +28,9 @@ const KNOWN: &[Known] = &[
     },
     Known {
         test: "should function for pod-Service(hostNetwork): udp",
-        networks: &[Control],
+        networks: &[Overlay, Control],
         error: "failed dialing endpoint",
-        reason: "the backend on the pod's own node replies from another address; upstream skips this test",
+        reason: "the backend on the pod's own node replies from another address, also with kube-proxy",
     },
 ];
 
