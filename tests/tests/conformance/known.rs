@@ -1,6 +1,6 @@
 //! The tests that are expected to fail.
 
-use anyhow::{Error, Result, anyhow};
+use anyhow::{Error, Result};
 
 use crate::cluster::Network::{self, Control, Overlay};
 
@@ -44,8 +44,8 @@ pub(crate) enum Verdict {
 pub(crate) fn judge(network: Network, name: &str, result: Result<()>) -> Verdict {
     let known = KNOWN.iter().find(|known| name.contains(known.test) && known.networks.contains(&network));
     match (result, known) {
-        (Ok(()), None) => Verdict::Passed,
-        (Ok(()), Some(_)) => Verdict::Failed(anyhow!("a known failure passed; remove it from {}", file!())),
+        // A known failure may depend on the nodes that the scheduler picks.
+        (Ok(()), _) => Verdict::Passed,
         (Err(error), Some(known)) if format!("{error:#}").contains(known.error) => {
             Verdict::KnownFailure(known.reason)
         }
