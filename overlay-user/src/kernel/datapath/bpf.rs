@@ -27,9 +27,9 @@ mod pins;
 mod read;
 mod routes;
 mod services;
-mod share;
 mod slices;
 mod slots;
+mod stage;
 mod syscall;
 mod tcx;
 mod write;
@@ -49,7 +49,7 @@ use self::{
     meta::Found,
     pins::{Pins, Set},
     read::Unreadable,
-    share::stage_next,
+    stage::{Stage, stage_next},
 };
 use crate::{
     kernel::datapath::{
@@ -103,38 +103,6 @@ pub struct Bpf {
     freed: Freed,
 }
 
-/// The parts of the datapath that are staged but not yet active.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// Nothing.
-    Committed,
-    /// New programs over the active maps.
-    Programs,
-    /// Maps and programs.
-    All {
-        /// Whether the active set is a complete set of another version, which need not be kept for inspection.
-        complete: bool,
-        /// Whether no link has been swapped yet.
-        untouched: bool,
-    },
-}
-
-impl Stage {
-    const fn maps(self) -> Set {
-        match self {
-            Self::Committed | Self::Programs => Set::Current,
-            Self::All { .. } => Set::Next,
-        }
-    }
-
-    const fn progs(self) -> Set {
-        match self {
-            Self::Committed => Set::Current,
-            Self::Programs | Self::All { .. } => Set::Next,
-        }
-    }
-}
-
 impl Bpf {
     /// Adopts the set pinned in a directory, or stages this version's maps and programs beside it.
     pub fn open(pin_dir: &Path, options: OpenOptions) -> Result<Self, DatapathError> {
@@ -164,7 +132,7 @@ impl Bpf {
             failpoint("loaded");
             trace
         };
-        let is_shared = stage.maps() == Set::Current || share::can_share_connections(&maps, &options);
+        let is_shared = stage.maps() == Set::Current || stage::can_share_connections(&maps, &options);
         let maps = Maps::open(&pins.maps(stage.maps()))?;
         if !options.beside_agent {
             maps.connections.configure(&options.connections)?;

@@ -17,6 +17,38 @@ use crate::kernel::datapath::DatapathError;
 /// The name of `FLOW_COUNTS` up to ABI 12.
 const FORMER_FLOW_COUNTS: &str = "TAKEN";
 
+/// The parts of the datapath that are staged but not yet active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Nothing.
+    Committed,
+    /// New programs over the active maps.
+    Programs,
+    /// Maps and programs.
+    All {
+        /// Whether the active set is a complete set of another version, which need not be kept for inspection.
+        complete: bool,
+        /// Whether no link has been swapped yet.
+        untouched: bool,
+    },
+}
+
+impl Stage {
+    pub(super) const fn maps(self) -> Set {
+        match self {
+            Self::Committed | Self::Programs => Set::Current,
+            Self::All { .. } => Set::Next,
+        }
+    }
+
+    pub(super) const fn progs(self) -> Set {
+        match self {
+            Self::Committed => Set::Current,
+            Self::Programs | Self::All { .. } => Set::Next,
+        }
+    }
+}
+
 /// Loads the programs into `next/`, over the maps of the given set. Leftovers of an interrupted swap are removed; any
 /// of their programs that are attached hold references to their own maps.
 pub(super) fn stage_next(
