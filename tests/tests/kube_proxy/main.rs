@@ -1,5 +1,6 @@
 //! Kubernetes Services on a mock API server, alone, beside the real kube-proxy, and compared with it.
 
+mod differential;
 mod fixed_source_port;
 mod node;
 mod path_mtu;

@@ -1,0 +1,185 @@
+//! The intended differences from kube-proxy. docs/kubernetes-services.md gives their reasons.
+
+use std::{collections::BTreeSet, fmt};
+
+use overlay_lab::kubernetes::{Outcome, Protocol, ProxyMode};
+
+use super::{
+    batch::{Frontend, Probe},
+    observe::{Continued, Seen, Source},
+    site::{Place, Setup, WILDCARD_PORT},
+    spec::{Kind, Spec},
+};
+
+/// The way in which a probe differs.
+pub(super) enum Aspect {
+    /// New connections reach other backends, or fail differently.
+    Outcomes { kube_proxy: BTreeSet<Seen>, ours: BTreeSet<Seen> },
+    /// A backend sees another source address.
+    Source { backend: Place, kube_proxy: Source, ours: Source },
+    /// A client with session affinity reaches several backends.
+    Affinity { ours: BTreeSet<Seen> },
+    /// An open connection reacts differently to the change.
+    Continued { backend: Place, kube_proxy: Continued, ours: Continued },
+    /// A connection ends differently.
+    Ending(String),
+}
+
+impl fmt::Display for Aspect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Outcomes { kube_proxy, ours } => {
+                write!(f, "Outcomes: kube-proxy: {kube_proxy:?}, ours: {ours:?}")
+            }
+            Self::Source { backend, kube_proxy, ours } => {
+                write!(f, "Source at {backend:?}: kube-proxy: {kube_proxy:?}, ours: {ours:?}")
+            }
+            Self::Affinity { ours } => write!(f, "Affinity is lost: {ours:?}"),
+            Self::Continued { backend, kube_proxy, ours } => {
+                write!(f, "Open connection to {backend:?}: kube-proxy: {kube_proxy:?}, ours: {ours:?}")
+            }
+            Self::Ending(text) => write!(f, "Ending: {text}"),
+        }
+    }
+}
+
+/// A difference and its circumstances.
+pub(super) struct Case<'a> {
+    pub(super) setup: Setup,
+    pub(super) probe: &'a Probe,
+    /// The node that selects the backend.
+    pub(super) entry: usize,
+    /// The Service at that time; `None` once it is deleted.
+    pub(super) spec: Option<&'a Spec>,
+    pub(super) aspect: &'a Aspect,
+}
+
+pub(super) struct Row {
+    /// The first column of the table in the manual.
+    pub(super) case: &'static str,
+    pub(super) applies: fn(&Case<'_>) -> bool,
+}
+
+pub(super) const INTENDED: [Row; 8] = [
+    Row { case: "A node or an external client reaches a pod", applies: keeps_the_client_address },
+    Row { case: "A pod reaches itself", applies: hairpins_from_the_service_address },
+    Row {
+        case: "A NodePort or external IP leads to a `hostNetwork` endpoint on the same node",
+        applies: masquerades_to_the_host,
+    },
+    Row {
+        case: "A NodePort or external IP leads UDP from a pod to a wildcard socket on its node",
+        applies: replies_from_the_host,
+    },
+    Row { case: "A router sends an external client to a ClusterIP", applies: drops_a_routed_client },
+    Row { case: "An open UDP flow loses the last endpoint of its Service", applies: ends_a_udp_flow },
+    Row {
+        case: "No endpoint is eligible, and the client is a node or kube-proxy runs in nftables mode",
+        applies: refuses,
+    },
+    Row {
+        case: "A client outside `loadBalancerSourceRanges` connects to a Service without endpoints",
+        applies: checks_the_source_first,
+    },
+];
+
+fn keeps_the_client_address(case: &Case<'_>) -> bool {
+    let Aspect::Source { backend: Place::Pod(..), kube_proxy: Source::NodeInPodCidr(_), ours } = case.aspect
+    else {
+        return false;
+    };
+    match case.probe.client {
+        // Egress masquerades it on the way to the other node's NodePort.
+        Place::Pod(node, _) if node != case.entry => *ours == Source::Node(node),
+        Place::Pod(..) | Place::Node(_) | Place::Server | Place::Outside => *ours == Source::Client,
+    }
+}
+
+fn hairpins_from_the_service_address(case: &Case<'_>) -> bool {
+    let Aspect::Source { backend, kube_proxy: Source::NodeInPodCidr(_), ours } = case.aspect else {
+        return false;
+    };
+    let is_node_port = matches!(case.probe.frontend, Frontend::NodePort(node) if *ours == Source::Node(node));
+    *backend == case.probe.client && (*ours == Source::Service || is_node_port)
+}
+
+fn masquerades_to_the_host(case: &Case<'_>) -> bool {
+    let is_cluster_policy = case.spec.is_some_and(|spec| !spec.external_local);
+    is_cluster_policy
+        && case.probe.frontend != Frontend::ClusterIp
+        && matches!(case.aspect, Aspect::Source { backend: Place::Node(node), ours: Source::Node(same), .. }
+            if *node == case.entry && node == same)
+}
+
+fn drops_a_routed_client(case: &Case<'_>) -> bool {
+    let Aspect::Outcomes { kube_proxy, ours } = case.aspect else { return false };
+    let is_admitted = match case.setup {
+        Setup::Alone => false,
+        // Our firewall admits what kube-proxy has translated.
+        Setup::Beside(_) => !is_only(kube_proxy, Outcome::Refused),
+        Setup::Reference | Setup::Routed => true,
+    };
+    let is_routed = case.probe.client == Place::Outside && case.probe.frontend == Frontend::ClusterIp;
+    is_routed && !is_admitted && is_only(ours, Outcome::TimedOut)
+}
+
+fn ends_a_udp_flow(case: &Case<'_>) -> bool {
+    case.probe.protocol == Protocol::Udp
+        && !case.spec.is_some_and(Spec::is_served)
+        && matches!(
+            case.aspect,
+            Aspect::Continued {
+                kube_proxy: Continued::SameBackend,
+                ours: Continued::Failed(Outcome::Refused | Outcome::TimedOut),
+                ..
+            }
+        )
+}
+
+fn replies_from_the_host(case: &Case<'_>) -> bool {
+    let (Place::Pod(node, _), Aspect::Outcomes { kube_proxy, ours }) = (case.probe.client, case.aspect)
+    else {
+        return false;
+    };
+    let (host, timed_out) = (Some(Place::Node(node)), Seen::Failed(Outcome::TimedOut));
+    // Our reply from the host stands where kube-proxy has a timeout. With affinity, we reach no other backend.
+    let expected: BTreeSet<_> =
+        kube_proxy.iter().map(|seen| if *seen == timed_out { host } else { seen.backend() }).collect();
+    let reached: BTreeSet<_> = ours.iter().map(Seen::backend).collect();
+    case.probe.protocol == Protocol::Udp
+        && case.spec.is_some_and(|spec| spec.target_port == WILDCARD_PORT)
+        && kube_proxy.contains(&timed_out)
+        && (reached == expected || case.probe.twin.is_some() && reached == [host].into())
+}
+
+fn refuses(case: &Case<'_>) -> bool {
+    let (Some(spec), Aspect::Outcomes { kube_proxy, ours }) = (case.spec, case.aspect) else { return false };
+    let is_node = matches!(case.probe.client, Place::Node(_)) && case.probe.frontend == Frontend::ExternalIp;
+    let is_local = spec.external_local && case.probe.frontend != Frontend::ClusterIp;
+    (is_node && !spec.is_served() || is_local && case.setup == Setup::Beside(ProxyMode::Nftables))
+        && is_only(kube_proxy, Outcome::TimedOut)
+        && is_only(ours, Outcome::Refused)
+}
+
+fn checks_the_source_first(case: &Case<'_>) -> bool {
+    let (Some(spec), Aspect::Outcomes { kube_proxy, ours }) = (case.spec, case.aspect) else { return false };
+    matches!(spec.kind, Kind::Restricted(allowed) if allowed != case.probe.client)
+        && case.probe.frontend == Frontend::ExternalIp
+        && is_only(kube_proxy, Outcome::Refused)
+        && is_only(ours, Outcome::TimedOut)
+}
+
+fn is_only(seen: &BTreeSet<Seen>, failure: Outcome) -> bool {
+    seen.iter().eq([&Seen::Failed(failure)])
+}
+
+#[test]
+fn the_manual_lists_the_same_differences() {
+    let manual = include_str!("../../../../docs/kubernetes-services.md");
+    let section = manual
+        .split("\n## ")
+        .find(|section| section.starts_with("Intended differences"))
+        .expect("the section");
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next()).skip(1);
+    assert_eq!(rows.collect::<Vec<_>>(), INTENDED.map(|row| row.case));
+}
