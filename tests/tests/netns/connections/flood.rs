@@ -64,8 +64,8 @@ pub(super) fn costs_no_connection(site: &mut Site) {
     let mut listeners = Listeners::new(&site.lab, PORT);
     let paths = [site.internal_paths(PORT), site.external_paths(PORT)].concat();
     let mut connections = open(&mut listeners, &paths, 100);
-    // A SYN that chose a backend again would mostly choose another.
-    site.set_backends(&BACKENDS);
+    // A SYN that chose a backend again would choose another.
+    site.set_backends(&["b", "d"]);
     for name in BACKENDS {
         container(&site.lab, name).netns.sysctl("net/ipv4/tcp_synack_retries", "0").expect("set");
     }
