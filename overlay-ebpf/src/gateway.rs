@@ -12,10 +12,7 @@ mod route;
 
 use overlay_common::{Counter, DropReason, header::protocol, icmp::Error};
 
-pub(crate) use self::{
-    fast_path::route_fast,
-    route::{decrement_ttl, route},
-};
+pub(crate) use self::{fast_path::route_fast, route::route};
 use crate::{
     context::Context,
     maps,

@@ -2,7 +2,7 @@
 //! the frame rewritten, so an ICMP error quotes it as it was sent.
 
 use overlay_common::{
-    Counter, DropReason,
+    DropReason,
     header::Eth,
     map::{Connection, Fdb, Port},
     mark,
@@ -130,10 +130,10 @@ fn hairpin(mut pkt: Packet<'_>, network: Network<'_>, hop: &mut Hop) -> Result<O
 #[inline(never)]
 extern "C" fn rewrite(skb: Skb) -> Outcome {
     stage::run(skb, |pkt, Context { flow, hop, .. }| {
-        let mut pkt = if hop.is_routed { gateway::decrement_ttl(pkt, flow.family)? } else { pkt.pull(ETH)? };
-        hop.write_macs(pkt.at_mut::<Eth>(0)?);
         if hop.is_routed {
-            maps::count(Counter::Routed);
+            hop.forward(pkt, flow.family)?;
+        } else {
+            hop.write_macs(pkt.pull(ETH)?.at_mut::<Eth>(0)?);
         }
         Ok(DONE)
     })

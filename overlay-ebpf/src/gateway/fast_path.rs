@@ -1,13 +1,12 @@
 //! The gateway's fast path: to a routed network, to another node's pod CIDR, or to egress. See `crate::fast_path`.
 
 use overlay_common::{
-    Counter, DropReason, MacAddr,
-    header::Eth,
+    MacAddr,
     map::{Fdb, pod_mac},
     mark,
 };
 
-use super::route::{check_hop, decrement_ttl, destination};
+use super::route::{check_hop, destination};
 use crate::{
     context::{Context, Hop},
     inner::Flow,
@@ -37,7 +36,7 @@ extern "C" fn forward(skb: Skb, vni: u64, local: u64) -> Outcome {
         if decide(&pkt, flow, vni as u32, hop).is_none() || hop.fdb.delivery() == Fdb::PEER && local == 0 {
             return Ok(SLOW_PATH);
         }
-        rewrite(pkt, flow, hop)
+        hop.forward(pkt, flow.family).map(|()| DONE)
     })
 }
 
@@ -65,12 +64,4 @@ fn decide(pkt: &Packet<'_>, flow: &Flow, vni: u32, hop: &mut Hop) -> Option<()> 
     }
     (hop.vni, hop.src) = (route.vni, if route.pod_mask == 0 { route.gateway.word() } else { 0 });
     matches!(check_hop(pkt, flow, route.mtu, hop), Ok(DONE)).then_some(())
-}
-
-#[inline(always)]
-fn rewrite(pkt: Packet<'_>, flow: &Flow, hop: &Hop) -> Result<Outcome, DropReason> {
-    let mut pkt = decrement_ttl(pkt, flow.family)?;
-    hop.write_macs(pkt.at_mut::<Eth>(0)?);
-    maps::count(Counter::Routed);
-    Ok(DONE)
 }

@@ -2,7 +2,7 @@
 
 use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
-    DropReason, Ip16, fragment,
+    Counter, DropReason, Ip16, fragment,
     header::{Eth, ethertype},
     hop,
     map::{Connection, Fdb, pod_mac},
@@ -116,9 +116,19 @@ fn may_fragment(pkt: &Packet<'_>, flow: &Flow) -> bool {
     flow.family == Family::V4 && pkt.at::<Ipv4Hdr>(ETH).is_ok_and(|ip| fragment::is_allowed_v4(ip.frags))
 }
 
+impl Hop {
+    /// Rewrites a packet as a router does.
+    #[inline(always)]
+    pub(crate) fn forward(&self, pkt: Packet<'_>, family: Family) -> Result<(), DropReason> {
+        self.write_macs(decrement_ttl(pkt, family)?.at_mut::<Eth>(0)?);
+        maps::count(Counter::Routed);
+        Ok(())
+    }
+}
+
 /// Decrements the TTL or hop limit.
 #[inline(always)]
-pub(crate) fn decrement_ttl(pkt: Packet<'_>, family: Family) -> Result<Packet<'_>, DropReason> {
+fn decrement_ttl(pkt: Packet<'_>, family: Family) -> Result<Packet<'_>, DropReason> {
     const HOP_LIMIT: usize = 7;
     if family == Family::V4 {
         let mut pkt = pkt;
