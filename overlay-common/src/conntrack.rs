@@ -46,7 +46,7 @@ map_type! {
 }
 
 impl Timeouts {
-    /// Those of `nf_conntrack`, with kube-proxy's value for `half_closed`.
+    /// The timeouts of `nf_conntrack`, with kube-proxy's value for `half_closed`.
     pub const DEFAULT: Self = Self {
         handshake: Seconds(60),
         closed: Seconds(10),

@@ -1,4 +1,4 @@
-//! A rolling upgrade from the previous release with open service connections, and the way back.
+//! A rolling upgrade from the previous release with open service connections, and the downgrade.
 
 use std::{
     env,

@@ -10,7 +10,7 @@ mod spec;
 use std::{collections::BTreeMap, env, time::Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use overlay_lab::{figure, full, kubernetes::kube_proxy, map_parallel, skip};
+use overlay_lab::{figure, full, kubernetes::kube_proxy, map_parallel};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::{
@@ -25,10 +25,6 @@ const NAME: &str = "differential::services_behave_as_with_kube_proxy";
 
 #[test]
 fn services_behave_as_with_kube_proxy() -> Result<()> {
-    if !full() && env::var_os("OVERLAY_TEST_SEED").is_none() {
-        skip(NAME, "it still finds a difference; run it with --seed 1, or with --full");
-        return Ok(());
-    }
     let Some(program) = kube_proxy(NAME) else { return Ok(()) };
     // Every request that waits for its timeout holds a socket.
     let limit = getrlimit(Resource::Nofile);

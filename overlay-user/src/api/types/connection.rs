@@ -11,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 pub struct ConnectionStatus {
     /// Established TCP connections, which count against `max`.
     pub established: u64,
-    /// Those of external clients, which also count against `max_external`.
+    /// The connections of external clients, which also count against `max_external`.
     pub external: u64,
     /// The setting `connections.max`.
     pub max: u32,

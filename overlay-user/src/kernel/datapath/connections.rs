@@ -54,7 +54,7 @@ impl Default for ConnectionSettings {
 pub struct ConnectionUsage {
     /// Established connections, which count against `max`.
     pub established: u64,
-    /// Those of external clients, which also count against `max_external`.
+    /// The connections of external clients, which also count against `max_external`.
     pub external: u64,
     /// As in `ConnectionSettings`.
     pub max: u32,

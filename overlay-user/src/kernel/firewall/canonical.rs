@@ -17,11 +17,12 @@ const DATA: u16 = 2;
 const VERDICT: u16 = 2;
 /// For each expression: its name, its last significant attribute, and the attributes that hold a value or verdict. The
 /// kernel adds the later attributes, such as counters and defaults.
-const EXPRESSIONS: [(&[u8], u16, &[u16]); 10] = [
+const EXPRESSIONS: [(&[u8], u16, &[u16]); 11] = [
     (b"bitwise\0", 5, &[4, 5]),
     (b"cmp\0", 3, &[3]),
     (b"counter\0", 0, &[]),
     (b"ct\0", 3, &[]),
+    (b"exthdr\0", 4, &[]),
     (b"fib\0", 3, &[]),
     (b"immediate\0", 2, &[2]),
     (b"masq\0", 0, &[]),

@@ -65,7 +65,7 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         (devices, chain("input", base("filter", LocalIn, 0), input(rules))),
         unless_empty(chain("hairpin", base("nat", LocalIn, SNAT_PRIORITY), nat::hairpin(interfaces))),
         (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(interfaces))),
-        unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), marks(interfaces))),
+        unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), mangle(interfaces))),
         unless_empty(chain(POSTROUTING, base("nat", PostRouting, SNAT_PRIORITY), nat::postrouting(rules))),
         (devices, chain(INWARD, None, inward(interfaces))),
         (ports, chain(PUBLISHED, None, nat::published(translations))),
@@ -147,6 +147,15 @@ fn inward(interfaces: &[Interface]) -> Vec<Rule> {
         .map(|iface| Rule::new("routed clients").oifname(&iface.device).state(State::New).accept());
     let last = [Rule::new("published").was_translated().accept(), Rule::new("not published").drop_counted()];
     same.chain(others).chain(routed).chain(last).collect()
+}
+
+/// Changes packets as they enter a network.
+///
+/// A connection between the host and a backend that is not a pod passes the host's interface, although neither end has
+/// its MTU. The kernel keeps no path MTU for a local address (`__mkroute_output`), so the MSS must be right at once.
+fn mangle(interfaces: &[Interface]) -> Vec<Rule> {
+    let clamp = |iface: &Interface| Rule::new(EXTERNAL_BACKEND).oifname(&iface.device).clamp_mss();
+    pod_interfaces(interfaces).map(clamp).chain(marks(interfaces)).collect()
 }
 
 pub(super) fn pod_interfaces(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {

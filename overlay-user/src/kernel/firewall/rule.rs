@@ -11,6 +11,7 @@ use netlink_packet_netfilter::nftables::{
     Bitwise, Cmp, DataAttribute, Expressions, Immediate, Meta, MetaKey, Operator, Payload, Register, Verdict,
     VerdictAttribute,
 };
+use overlay_common::{header::protocol, tcp};
 
 use crate::cluster::Protocol;
 
@@ -34,8 +35,10 @@ const IPS_CONFIRMED: u32 = 1 << 3;
 const FIB_ADDRESS_TYPE: u32 = 3;
 const FIB_DESTINATION: u32 = 1 << 1;
 const LOCAL: u32 = 2;
-/// ICMPv6 (RFC 4443), and its neighbour solicitation and advertisement (RFC 4861 sections 4.3 and 4.4).
-const ICMPV6: u8 = 58;
+/// What `rt` loads (`NFT_RT_TCPMSS`), and the type of TCP's MSS option.
+const RT_TCP_MSS: u32 = 3;
+const TCPOPT_MSS: u8 = 2;
+/// The ICMPv6 types of neighbour solicitation and advertisement (RFC 4861 sections 4.3 and 4.4).
 const NEIGHBOURS: [u8; 2] = [135, 136];
 
 /// The conntrack state of a packet (`NF_CT_STATE_BIT`).
@@ -140,11 +143,10 @@ impl Rule {
 
     /// Matches the protocol and destination port.
     pub(super) fn port(self, protocol: Protocol, port: u16) -> Self {
-        // IANA's protocol numbers
         let number = match protocol {
-            Protocol::Tcp => 6,
-            Protocol::Udp => 17,
-            Protocol::Sctp => 132,
+            Protocol::Tcp => protocol::TCP,
+            Protocol::Udp => protocol::UDP,
+            Protocol::Sctp => protocol::SCTP,
         };
         self.meta(MetaKey::L4Proto)
             .compare(Operator::Equal, [number])
@@ -156,7 +158,7 @@ impl Rule {
     pub(super) fn neighbour_discovery(self) -> Self {
         let [first, last] = NEIGHBOURS;
         self.meta(MetaKey::L4Proto)
-            .compare(Operator::Equal, [ICMPV6])
+            .compare(Operator::Equal, [protocol::ICMPV6])
             .payload(TRANSPORT_HEADER, 0, 1)
             .compare(Operator::GreatherThanEqual, [first])
             .compare(Operator::LessThanEqual, [last])
@@ -193,6 +195,24 @@ impl Rule {
         self.meta(MetaKey::Mark)
             .bitwise((!mask).to_ne_bytes().to_vec(), mark.to_ne_bytes().to_vec())
             .push(Expressions::Meta(set))
+    }
+
+    /// Lowers the MSS of a SYN or SYN-ACK to what its route allows: `tcp option maxseg size set rt mtu`.
+    pub(super) fn clamp_mss(self) -> Self {
+        let register = REGISTERS[0];
+        // NFTA_EXTHDR_OFFSET, _LEN, _OP (NFT_EXTHDR_OP_TCPOPT) and _SREG, after the option's type.
+        let field = [(3, 2), (4, 2), (6, 1), (7, register)];
+        let field = field.map(|(kind, value)| DefaultNla::new(kind, u32::to_be_bytes(value).to_vec()));
+        let attributes = [DefaultNla::new(2, vec![TCPOPT_MSS])].into_iter().chain(field).collect();
+        self.meta(MetaKey::L4Proto)
+            .compare(Operator::Equal, [protocol::TCP])
+            .payload(TRANSPORT_HEADER, tcp::FLAGS as u32, 1)
+            .masked(vec![tcp::SYN])
+            .compare(Operator::NotEqual, [0])
+            .push(raw_expression("rt", &[register, RT_TCP_MSS]))
+            // NFT_BYTEORDER_HTON, for one value of 2 bytes.
+            .push(raw_expression("byteorder", &[register, register, 1, 2, 2]))
+            .push(Expressions::Other { expression_type: "exthdr".to_owned(), attributes })
     }
 
     /// Translates the source of a connection in the family of `like` to its destination address.
