@@ -51,6 +51,10 @@ pub(crate) extern "C" fn select(skb: Skb, has_backend: u64) -> Outcome {
         let set = &mut selection.key.vip;
         *set = VipKey::all(source.vni, key.dst);
         let Some((lists_ports, missing)) = locate(hop.fdb, set) else { return Ok(NO_VIP) };
+        // An address with other uses may have become a VIP while netfilter was translating this connection.
+        if missing == NO_VIP && key.protocol == protocol::TCP && !tcp::is_syn(tracking.headers.flags) {
+            return Ok(NO_VIP);
+        }
         if lists_ports && has_ports {
             (set.protocol, set.port, set.clients) = (key.protocol, key.dst_port, clients(pkt.mark()));
         } else if missing == NO_VIP {

@@ -1,21 +1,40 @@
 //! The host's routes to remote pod CIDRs and to VIPs.
+//!
+//! The route to a deleted VIP is *retired*: it stays for as long as the host has TCP connections through it.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    ops::ControlFlow,
+    time::{Duration, Instant},
+};
 
 use ipnet::IpNet;
+use overlay_common::header::protocol;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{endpoints::Bindings, health::Health, reconciler::Findings};
 use crate::{
-    kernel::netlink::{Host, device_index, host_routes::HostRoute},
+    kernel::{
+        datapath::{bpf::ConnectionTable, connections::State as ConnectionState},
+        netlink::{Host, device_index, host_routes::HostRoute},
+    },
     problem::ProblemCode,
     tables::{Ifindex, state::State},
 };
+
+/// The least time between two scans of the connection table.
+const SCAN_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Manages the routes.
 #[derive(Default)]
 pub(super) struct HostRoutes {
     /// The routes assumed to be in the kernel. `None` before the first sync, or if they could not be read.
     installed: Option<BTreeSet<HostRoute>>,
+    /// The destinations of the retired routes.
+    retired: BTreeSet<IpNet>,
+    /// The scan that finds the retired routes without connections.
+    scan: Option<JoinHandle<BTreeSet<IpNet>>>,
+    last_scan: Option<Instant>,
 }
 
 impl HostRoutes {
@@ -32,12 +51,46 @@ impl HostRoutes {
         host: &Host,
         health: &mut Health,
     ) {
-        let desired = pod_interface(network, bindings).and_then(|device| desired(network, state, device));
-        if let Some(desired) = desired.filter(|desired| self.installed.as_ref() != Some(desired)) {
+        let Some(device) = pod_interface(network, bindings) else { return };
+        let Some(mut desired) = desired(network, state, device) else { return };
+        if self.installed.is_none() {
+            self.installed = host.host_routes().await.ok();
+        }
+        let unused = match self.scan.take_if(|scan| scan.is_finished()) {
+            Some(scan) => scan.await.unwrap_or_default(),
+            None => BTreeSet::new(),
+        };
+        let current: BTreeSet<IpNet> = desired.iter().map(|route| route.to).collect();
+        let is_retired = |route: &&HostRoute| {
+            let is_vip = route.to.prefix_len() == route.to.max_prefix_len();
+            is_vip && route.device == device && !current.contains(&route.to) && !unused.contains(&route.to)
+        };
+        let retired: Vec<HostRoute> = self.installed.iter().flatten().filter(is_retired).copied().collect();
+        self.retired = retired.iter().map(|route| route.to).collect();
+        desired.extend(retired);
+        if self.installed.as_ref() != Some(&desired) {
             health.set(ProblemCode::HostRoute, self.replace(&desired, host).await.err());
             // The audit retries what failed.
             self.installed = Some(desired);
         }
+    }
+
+    /// Starts to look for retired routes without connections, if that is due. A later `sync` deletes them.
+    pub(super) fn scan_retired(&mut self, table: ConnectionTable) {
+        if self.retired.is_empty() || self.last_scan.is_some_and(|last| last.elapsed() < SCAN_INTERVAL) {
+            return;
+        }
+        let mut unused = self.retired.clone();
+        self.last_scan = Some(Instant::now());
+        self.scan = Some(spawn_blocking(move || {
+            let scanned = table.for_each(|connection| {
+                if connection.protocol == protocol::TCP && connection.state != ConnectionState::Closed {
+                    unused.remove(&connection.original[1].ip().into());
+                }
+                if unused.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+            scanned.map_or_else(|_| BTreeSet::new(), |()| unused)
+        }));
     }
 
     /// Reads the routes back from the kernel, so that the next `sync` repairs them.

@@ -159,6 +159,7 @@ impl Agent {
         if self.host_routes.is_synced() {
             self.host_routes.audit(&self.host, &mut self.reconciler.findings, &self.health).await;
             self.sync_host_routes().await;
+            self.host_routes.scan_retired(self.reconciler.datapath.connections());
         }
         self.firewall.check_egress(&mut self.health);
         self.advance_encryption().await;

@@ -101,6 +101,39 @@ fn pods_use_a_node_local_dns_cache_while_it_has_the_cluster_ip() -> Result<()> {
 }
 
 #[test]
+fn open_connections_outlast_a_new_traffic_policy_and_the_deletion_of_their_service() -> Result<()> {
+    let (cluster, service, _web) = site("kpoutlast", "", "")?;
+    let node_port = SocketAddr::from((addresses::node(0).v4, NODE_PORT));
+    let clients = [
+        (&cluster.pod("client").netns, node_port),
+        (&cluster.outside, node_port),
+        (cluster.node(0), (VIPS.v4, Service::PORT).into()),
+    ];
+    let open = |(from, to): (&Netns, _)| from.enter(|| Connection::open(Protocol::Tcp, 0, to))?;
+    let mut connections = clients.into_iter().map(open).collect::<Result<Vec<_>>>()?;
+    let mut assert_answered = |when| {
+        cluster.sync().expect("synced");
+        for (index, connection) in connections.iter_mut().enumerate() {
+            let outcome = connection.ask(client::SMALL).expect("asked");
+            assert!(matches!(outcome, Outcome::Answered { .. }), "client {index}, {when}: {outcome:?}");
+        }
+    };
+    assert_answered("at first");
+    cluster.apply(&service.clone().with("externalTrafficPolicy", "Local"));
+    assert_answered("with the policy Local");
+    let unused = Service::new("unused", addresses::cluster_ip(2), TARGET, Vec::new());
+    cluster.apply(&unused);
+    cluster.sync()?;
+    let route = || cluster.node(0).ip(&format!("route show {}", addresses::cluster_ip(2).v4)).expect("read");
+    assert_ne!(route(), "");
+    cluster.delete(&service);
+    cluster.delete(&unused);
+    wait_for("the route without connections is deleted", CONVERGE_TIMEOUT, || route().is_empty());
+    assert_answered("after the deletion");
+    Ok(())
+}
+
+#[test]
 fn host_network_backend_on_the_same_node_replies_from_a_wildcard_socket() -> Result<()> {
     let cluster = Cluster::start("kphostnet", 1)?;
     let own = addresses::node(0);

@@ -32,7 +32,14 @@ pub(super) fn compare(
             aspects(probe, &reference[index], &reference[probe.twin.unwrap_or(index)], &ours[index])
         {
             let spec = if phase == 0 { Some(&service.before) } else { service.after.as_ref() };
-            let case = Case { setup, probe, entry: batch.entry(probe), spec, aspect: &aspect };
+            let case = Case {
+                setup,
+                probe,
+                entry: batch.entry(probe),
+                before: &service.before,
+                spec,
+                aspect: &aspect,
+            };
             let intended = INTENDED.iter().find(|row| (row.applies)(&case)).map(|row| row.case);
             let (when, Probe { client, frontend, protocol, family, size, .. }) =
                 (["before", "after"][phase], probe);

@@ -49,6 +49,8 @@ pub(super) struct Case<'a> {
     pub(super) probe: &'a Probe,
     /// The node that selects the backend.
     pub(super) entry: usize,
+    /// The Service before its change.
+    pub(super) before: &'a Spec,
     /// The Service at that time; `None` once it is deleted.
     pub(super) spec: Option<&'a Spec>,
     pub(super) aspect: &'a Aspect,
@@ -60,11 +62,11 @@ pub(super) struct Row {
     pub(super) applies: fn(&Case<'_>) -> bool,
 }
 
-pub(super) const INTENDED: [Row; 8] = [
+pub(super) const INTENDED: [Row; 9] = [
     Row { case: "A node or an external client reaches a pod", applies: keeps_the_client_address },
     Row { case: "A pod reaches itself", applies: hairpins_from_the_service_address },
     Row {
-        case: "A NodePort or external IP leads to a `hostNetwork` endpoint on the same node",
+        case: "A client is led to a `hostNetwork` endpoint on the node that it connects to",
         applies: masquerades_to_the_host,
     },
     Row {
@@ -72,6 +74,10 @@ pub(super) const INTENDED: [Row; 8] = [
         applies: replies_from_the_host,
     },
     Row { case: "A router sends an external client to a ClusterIP", applies: drops_a_routed_client },
+    Row {
+        case: "`externalTrafficPolicy` changes while a pod has a UDP flow to a NodePort or external IP",
+        applies: moves_a_udp_flow,
+    },
     Row { case: "An open UDP flow loses the last endpoint of its Service", applies: ends_a_udp_flow },
     Row {
         case: "No endpoint is eligible, and the client is a node or kube-proxy runs in nftables mode",
@@ -104,9 +110,12 @@ fn hairpins_from_the_service_address(case: &Case<'_>) -> bool {
 }
 
 fn masquerades_to_the_host(case: &Case<'_>) -> bool {
-    let is_cluster_policy = case.spec.is_some_and(|spec| !spec.external_local);
-    is_cluster_policy
-        && case.probe.frontend != Frontend::ClusterIp
+    let is_promised = case.probe.frontend != Frontend::ClusterIp
+        && case.spec.is_some_and(|spec| {
+            spec.external_local
+                && spec.serving().filter(|place| place.node() == Some(case.entry)).count() == 1
+        });
+    !is_promised
         && matches!(case.aspect, Aspect::Source { backend: Place::Node(node), ours: Source::Node(same), .. }
             if *node == case.entry && node == same)
 }
@@ -121,6 +130,14 @@ fn drops_a_routed_client(case: &Case<'_>) -> bool {
     };
     let is_routed = case.probe.client == Place::Outside && case.probe.frontend == Frontend::ClusterIp;
     is_routed && !is_admitted && is_only(ours, Outcome::TimedOut)
+}
+
+fn moves_a_udp_flow(case: &Case<'_>) -> bool {
+    case.probe.protocol == Protocol::Udp
+        && matches!(case.probe.client, Place::Pod(..))
+        && case.probe.frontend != Frontend::ClusterIp
+        && case.spec.is_some_and(|spec| spec.external_local != case.before.external_local)
+        && matches!(case.aspect, Aspect::Continued { ours: Continued::OtherBackend, .. })
 }
 
 fn ends_a_udp_flow(case: &Case<'_>) -> bool {

@@ -14,6 +14,7 @@ use overlay_lab::{
     },
     scaled,
 };
+use rustix::io::Errno;
 
 use super::{
     batch::{Batch, FITS_MTU, MAX_ENDPOINTS, Probe},
@@ -172,13 +173,13 @@ impl Run<'_> {
                 seen.ended.insert(backend, connection.outcome().clone());
                 let (port, to) = (connection.source_port()?, self.batch.destination(probe));
                 drop(connection);
-                if is_served {
-                    let mut next = self
-                        .site
-                        .netns(probe.client)
-                        .enter(|| Connection::open(Protocol::Tcp, port, to))??;
-                    next.request(SMALL);
-                    held.insert(backend, next);
+                if !is_served {
+                    continue;
+                }
+                match self.site.netns(probe.client).enter(|| Connection::open(Protocol::Tcp, port, to))? {
+                    // Another socket of a node, such as that of its agent, has the same source port.
+                    Err(error) if error.downcast_ref() == Some(&Errno::ADDRINUSE) => {}
+                    next => held.entry(backend).or_insert(next?).request(SMALL),
                 }
             }
         }
