@@ -20,7 +20,7 @@ use crate::{
     cluster::{Cluster, Network, NodePort, Published},
     config::{Config, EgressSection, FirewallSection},
     kernel::{
-        firewall::{self, FirewallError, Interface, Rules, Translation},
+        firewall::{self, FirewallError, Interface, RuleChange, Rules},
         netlink::sysctl,
     },
     problem::ProblemCode,
@@ -150,7 +150,9 @@ impl Firewall {
     fn flush_udp_conntrack(&self, rules: &Rules, state: &State) {
         let (Some(applied), Some(underlay)) = (&self.applied, state.underlay()) else { return };
         let [before, after] = [applied, rules].map(|rules| rules.all_translations().collect::<BTreeSet<_>>());
-        let changed: Vec<Translation> = before.symmetric_difference(&after).map(|port| **port).collect();
+        let added = after.difference(&before).map(|rule| RuleChange::Added(**rule));
+        let changed: Vec<_> =
+            added.chain(before.difference(&after).map(|rule| RuleChange::Removed(**rule))).collect();
         if let Err(error) = firewall::flush_udp_conntrack(&changed, &underlay.local_ips) {
             tracing::warn!(%error, "cannot flush conntrack; UDP clients of a changed port must be idle for 30 s");
         }

@@ -32,7 +32,7 @@ use self::{
     nat::dnat,
 };
 pub use self::{
-    conntrack::flush_udp_conntrack,
+    conntrack::{RuleChange, flush_udp_conntrack},
     egress_stats::{EgressStats, egress_stats},
     forward_rules::sync_forward_rules,
 };

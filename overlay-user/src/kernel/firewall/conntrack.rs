@@ -42,18 +42,28 @@ struct Flow {
     translated: SocketAddr,
 }
 
-/// Deletes the UDP entries that these added or removed rules apply to, so that the next packet is translated afresh.
-/// `local` has the host's addresses.
-pub fn flush_udp_conntrack(changed: &[Translation], local: &BTreeSet<IpAddr>) -> io::Result<()> {
-    let mut by_port = BTreeMap::<u16, Vec<&Translation>>::new();
-    for rule in changed.iter().filter(|rule| rule.protocol == Protocol::Udp) {
-        by_port.entry(rule.port).or_default().push(rule);
+/// A DNAT rule that was added or removed.
+#[derive(Clone, Copy, Debug)]
+pub enum RuleChange {
+    /// The flows that no rule has translated are stale.
+    Added(Translation),
+    /// The flows that it has translated are stale.
+    Removed(Translation),
+}
+
+/// Deletes the stale UDP entries, so that the next packet is translated afresh. `local` has the host's addresses.
+pub fn flush_udp_conntrack(changes: &[RuleChange], local: &BTreeSet<IpAddr>) -> io::Result<()> {
+    let mut by_port = BTreeMap::<u16, Vec<RuleChange>>::new();
+    for change @ (RuleChange::Added(rule) | RuleChange::Removed(rule)) in changes {
+        if rule.protocol == Protocol::Udp {
+            by_port.entry(rule.port).or_default().push(*change);
+        }
     }
     if by_port.is_empty() {
         return Ok(());
     }
     let is_stale = |flow: &Flow| {
-        by_port.get(&flow.original.port()).into_iter().flatten().any(|rule| flow.matches(rule, local))
+        by_port.get(&flow.original.port()).into_iter().flatten().any(|change| flow.is_stale(change, local))
     };
     let known: Vec<Attributes> =
         request(NetfilterProtoFamily::Unspec, ConntrackMessage::Get(Vec::new()), NLM_F_DUMP)?;
@@ -91,12 +101,21 @@ impl Flow {
         Some(Self { original: end(ORIGINAL, DESTINATION)?, translated: end(REPLY, SOURCE)? })
     }
 
-    /// Whether a rule for the flow's port applies to its address.
-    fn matches(&self, rule: &Translation, local: &BTreeSet<IpAddr>) -> bool {
+    /// Whether a change of a rule for the flow's port makes it stale.
+    fn is_stale(&self, change: &RuleChange, local: &BTreeSet<IpAddr>) -> bool {
         let ip = self.original.ip();
-        // The host may have lost the address since it translated the flow.
-        let is_local = local.contains(&ip) || self.translated == rule.to && self.original != rule.to;
-        ip.is_ipv4() == rule.to.is_ipv4() && rule.address.map_or(is_local, |address| address == ip)
+        match change {
+            RuleChange::Added(rule) => {
+                self.translated == self.original
+                    && ip.is_ipv4() == rule.to.is_ipv4()
+                    && rule.address.map_or(local.contains(&ip), |address| address == ip)
+            }
+            RuleChange::Removed(rule) => {
+                self.translated == rule.to
+                    && self.original != rule.to
+                    && rule.address.is_none_or(|address| address == ip)
+            }
+        }
     }
 }
 
@@ -119,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_matches_only_flows_to_its_address_and_family() {
+    fn only_flows_that_a_change_misdirects_are_stale() {
         let at = |text: &str| text.parse::<SocketAddr>().expect("a socket address");
         let local = ["10.88.0.1:0", "[fd88::1]:0"].map(|text| at(text).ip()).into();
         let node_port = Translation {
@@ -130,19 +149,23 @@ mod tests {
             from: None,
         };
         let external_ip = Translation { address: Some(at("192.0.2.1:0").ip()), ..node_port };
+        let changes =
+            [RuleChange::Added(node_port), RuleChange::Added(external_ip), RuleChange::Removed(node_port)];
         for (original, translated, expected) in [
-            ("10.88.0.1:53", "10.88.0.1:53", [true, false]),
-            ("10.88.0.9:53", "10.96.0.10:53", [true, false]),
-            ("192.0.2.1:53", "192.0.2.1:53", [false, true]),
-            ("198.51.100.1:53", "198.51.100.1:53", [false, false]),
-            ("10.96.0.10:53", "10.96.0.10:53", [false, false]),
-            ("[fd88::1]:53", "[fd88::1]:53", [false, false]),
+            ("10.88.0.1:53", "10.88.0.1:53", [true, false, false]),
+            ("10.88.0.1:53", "10.96.0.10:53", [false, false, true]),
+            ("10.88.0.1:53", "10.244.0.7:53", [false; 3]),
+            ("10.88.0.9:53", "10.96.0.10:53", [false, false, true]),
+            ("192.0.2.1:53", "192.0.2.1:53", [false, true, false]),
+            ("198.51.100.1:53", "198.51.100.1:53", [false; 3]),
+            ("10.96.0.10:53", "10.96.0.10:53", [false; 3]),
+            ("[fd88::1]:53", "[fd88::1]:53", [false; 3]),
         ] {
             let flow = Flow { original: at(original), translated: at(translated) };
             assert_eq!(
-                [node_port, external_ip].map(|rule| flow.matches(&rule, &local)),
+                changes.map(|change| flow.is_stale(&change, &local)),
                 expected,
-                "{original}"
+                "{original} to {translated}"
             );
         }
     }

@@ -41,7 +41,7 @@ fn udp_flows_are_flushed_only_for_the_changed_port_and_address() {
     assert!(!gets_reply(), "control: conntrack has the old flow");
     let flush = |port| {
         site.host
-            .enter(|| firewall::flush_udp_conntrack(&[port], &[host].into()))
+            .enter(|| firewall::flush_udp_conntrack(&[firewall::RuleChange::Added(port)], &[host].into()))
             .expect("inside")
             .expect("flushed");
     };
