@@ -31,6 +31,15 @@ pub(super) fn compare(
         for (phase, aspect) in
             aspects(probe, &reference[index], &reference[probe.twin.unwrap_or(index)], &ours[index])
         {
+            // Another port makes other endpoints, and either side may or may not pick the same pod again.
+            let has_new_port =
+                service.after.as_ref().is_some_and(|after| after.target_port != service.before.target_port);
+            if phase == 1
+                && has_new_port
+                && matches!(&aspect, Aspect::Affinity { ours: both } if *both != ours[index].new[1])
+            {
+                continue;
+            }
             let spec = if phase == 0 { Some(&service.before) } else { service.after.as_ref() };
             let case = Case {
                 setup,

@@ -2,10 +2,13 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use overlay_lab::kubernetes::{Outcome, Protocol, ProxyMode};
+use overlay_lab::{
+    Family,
+    kubernetes::{Outcome, Protocol, ProxyMode},
+};
 
 use super::{
-    batch::{Frontend, Probe},
+    batch::{FITS_MTU, Frontend, Probe},
     observe::{Continued, Seen, Source},
     site::{Place, Setup, WILDCARD_PORT},
     spec::{Kind, Spec},
@@ -62,7 +65,7 @@ pub(super) struct Row {
     pub(super) applies: fn(&Case<'_>) -> bool,
 }
 
-pub(super) const INTENDED: [Row; 9] = [
+pub(super) const INTENDED: [Row; 12] = [
     Row { case: "A node or an external client reaches a pod", applies: keeps_the_client_address },
     Row { case: "A pod reaches itself", applies: hairpins_from_the_service_address },
     Row {
@@ -75,9 +78,15 @@ pub(super) const INTENDED: [Row; 9] = [
     },
     Row { case: "A router sends an external client to a ClusterIP", applies: drops_a_routed_client },
     Row {
-        case: "`externalTrafficPolicy` changes while a pod has a UDP flow to a NodePort or external IP",
-        applies: moves_a_udp_flow,
+        case: "`externalTrafficPolicy` changes while a client uses a NodePort or external IP",
+        applies: may_move_a_client,
     },
+    Row {
+        case: "A pod connects to a load balancer with source ranges and the policy `Local`",
+        applies: masquerades_a_pod,
+    },
+    Row { case: "A node sends full-size TCP segments to its own NodePort", applies: clamps_the_mss },
+    Row { case: "A fragmented IPv6 datagram passes a node's NAT", applies: delivers_fragments },
     Row { case: "An open UDP flow loses the last endpoint of its Service", applies: ends_a_udp_flow },
     Row {
         case: "No endpoint is eligible, and the client is a node or kube-proxy runs in nftables mode",
@@ -132,12 +141,54 @@ fn drops_a_routed_client(case: &Case<'_>) -> bool {
     is_routed && !is_admitted && is_only(ours, Outcome::TimedOut)
 }
 
-fn moves_a_udp_flow(case: &Case<'_>) -> bool {
-    case.probe.protocol == Protocol::Udp
-        && matches!(case.probe.client, Place::Pod(..))
+fn may_move_a_client(case: &Case<'_>) -> bool {
+    let has_moved = match case.aspect {
+        Aspect::Continued { ours, .. } => {
+            case.probe.protocol == Protocol::Udp && *ours != Continued::SameBackend
+        }
+        Aspect::Affinity { .. } => true,
+        Aspect::Outcomes { .. } | Aspect::Source { .. } | Aspect::Ending(_) => false,
+    };
+    has_moved
         && case.probe.frontend != Frontend::ClusterIp
         && case.spec.is_some_and(|spec| spec.external_local != case.before.external_local)
-        && matches!(case.aspect, Aspect::Continued { ours: Continued::OtherBackend, .. })
+}
+
+fn masquerades_a_pod(case: &Case<'_>) -> bool {
+    let (Place::Pod(node, _), Aspect::Source { ours, .. }) = (case.probe.client, case.aspect) else {
+        return false;
+    };
+    case.probe.frontend == Frontend::ExternalIp
+        && case.spec.is_some_and(|spec| spec.external_local && matches!(spec.kind, Kind::Restricted(_)))
+        && [Source::NodeInPodCidr(node), Source::Node(node)].contains(ours)
+}
+
+fn clamps_the_mss(case: &Case<'_>) -> bool {
+    let (Place::Node(node), Aspect::Outcomes { kube_proxy, ours }) = (case.probe.client, case.aspect) else {
+        return false;
+    };
+    let reached: BTreeSet<_> = ours.iter().map(Seen::backend).collect();
+    (case.probe.protocol, case.probe.frontend) == (Protocol::Tcp, Frontend::NodePort(node))
+        && case.probe.size > FITS_MTU
+        && kube_proxy.contains(&Seen::Failed(Outcome::TimedOut))
+        && !reached.contains(&None)
+        && kube_proxy.iter().filter_map(Seen::backend).all(|backend| reached.contains(&Some(backend)))
+}
+
+fn delivers_fragments(case: &Case<'_>) -> bool {
+    let (timed_out, stalled) = (Seen::Failed(Outcome::TimedOut), Continued::Failed(Outcome::TimedOut));
+    let is_only_ours_answered = match case.aspect {
+        Aspect::Outcomes { kube_proxy, ours } => {
+            kube_proxy.contains(&timed_out) && !ours.contains(&timed_out)
+        }
+        Aspect::Continued { kube_proxy, .. } => *kube_proxy == stalled,
+        Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+    };
+    let Probe { protocol, family, size, frontend, .. } = *case.probe;
+    (protocol, family) == (Protocol::Udp, Family::V6)
+        && size > FITS_MTU
+        && frontend != Frontend::ClusterIp
+        && is_only_ours_answered
 }
 
 fn ends_a_udp_flow(case: &Case<'_>) -> bool {
@@ -154,28 +205,44 @@ fn ends_a_udp_flow(case: &Case<'_>) -> bool {
 }
 
 fn replies_from_the_host(case: &Case<'_>) -> bool {
-    let (Place::Pod(node, _), Aspect::Outcomes { kube_proxy, ours }) = (case.probe.client, case.aspect)
-    else {
+    let (Place::Pod(node, _), Some(spec)) = (case.probe.client, case.spec) else { return false };
+    if case.probe.protocol != Protocol::Udp || spec.target_port != WILDCARD_PORT {
         return false;
-    };
+    }
+    // kube-proxy may move an open flow to that socket, in either cluster.
+    if let Aspect::Continued { kube_proxy, ours, .. } = case.aspect {
+        let has_moved =
+            |seen: &Continued| matches!(seen, Continued::OtherBackend | Continued::Failed(Outcome::TimedOut));
+        return has_moved(kube_proxy)
+            && has_moved(ours)
+            && spec.serving().any(|place| place == Place::Node(node));
+    }
+    let Aspect::Outcomes { kube_proxy, ours } = case.aspect else { return false };
     let (host, timed_out) = (Some(Place::Node(node)), Seen::Failed(Outcome::TimedOut));
     // Our reply from the host stands where kube-proxy has a timeout. With affinity, we reach no other backend.
     let expected: BTreeSet<_> =
         kube_proxy.iter().map(|seen| if *seen == timed_out { host } else { seen.backend() }).collect();
     let reached: BTreeSet<_> = ours.iter().map(Seen::backend).collect();
-    case.probe.protocol == Protocol::Udp
-        && case.spec.is_some_and(|spec| spec.target_port == WILDCARD_PORT)
-        && kube_proxy.contains(&timed_out)
+    kube_proxy.contains(&timed_out)
         && (reached == expected || case.probe.twin.is_some() && reached == [host].into())
 }
 
 fn refuses(case: &Case<'_>) -> bool {
-    let (Some(spec), Aspect::Outcomes { kube_proxy, ours }) = (case.spec, case.aspect) else { return false };
+    let Some(spec) = case.spec else { return false };
+    let is_refused = match case.aspect {
+        Aspect::Outcomes { kube_proxy, ours } => {
+            is_only(kube_proxy, Outcome::TimedOut) && is_only(ours, Outcome::Refused)
+        }
+        Aspect::Continued { kube_proxy, ours, .. } => {
+            [kube_proxy, ours]
+                == [&Continued::Failed(Outcome::TimedOut), &Continued::Failed(Outcome::Refused)]
+        }
+        Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+    };
     let is_node = matches!(case.probe.client, Place::Node(_)) && case.probe.frontend == Frontend::ExternalIp;
     let is_local = spec.external_local && case.probe.frontend != Frontend::ClusterIp;
     (is_node && !spec.is_served() || is_local && case.setup == Setup::Beside(ProxyMode::Nftables))
-        && is_only(kube_proxy, Outcome::TimedOut)
-        && is_only(ours, Outcome::Refused)
+        && is_refused
 }
 
 fn checks_the_source_first(case: &Case<'_>) -> bool {

@@ -116,6 +116,8 @@ struct State<'a> {
     pending: Vec<Connection>,
     /// One connection to each backend, from before the change.
     held: BTreeMap<Place, Connection>,
+    /// UDP sockets that are done. They stay open, because a new socket with the same port would continue their flow.
+    done: Vec<Connection>,
     seen: Observation,
 }
 
@@ -194,7 +196,13 @@ impl Run<'_> {
 
 impl<'a> State<'a> {
     fn new(probe: &'a Probe) -> Self {
-        Self { probe, pending: Vec::new(), held: BTreeMap::new(), seen: Observation::default() }
+        Self {
+            probe,
+            pending: Vec::new(),
+            held: BTreeMap::new(),
+            done: Vec::new(),
+            seen: Observation::default(),
+        }
     }
 
     fn connections(&mut self) -> impl Iterator<Item = &mut Connection> {
@@ -212,6 +220,8 @@ impl<'a> State<'a> {
             };
             if let Some(place) = seen.backend().filter(|place| phase == 0 && !self.held.contains_key(place)) {
                 self.held.insert(place, connection);
+            } else if self.probe.protocol == Protocol::Udp && phase == 0 {
+                self.done.push(connection);
             } else if self.probe.ending != Ending::ClientCloses {
                 // kube-proxy reads the whole conntrack table at each change, and a RST frees the entry sooner.
                 connection.end(Ending::ClientResets)?;
