@@ -167,12 +167,18 @@ fn clamps_the_mss(case: &Case<'_>) -> bool {
     let (Place::Node(node), Aspect::Outcomes { kube_proxy, ours }) = (case.probe.client, case.aspect) else {
         return false;
     };
-    let reached: BTreeSet<_> = ours.iter().map(Seen::backend).collect();
+    let stalled = Seen::Failed(Outcome::TimedOut);
+    let is_better = |better: &BTreeSet<Seen>, worse: &BTreeSet<Seen>| {
+        let reached: BTreeSet<_> = better.iter().map(Seen::backend).collect();
+        worse.contains(&stalled)
+            && !reached.contains(&None)
+            && worse.iter().filter_map(Seen::backend).all(|backend| reached.contains(&Some(backend)))
+    };
+    // Beside us, kube-proxy translates the port. Whether it stalls depends on the path MTUs that the node has cached.
+    let is_kube_proxy = matches!(case.setup, Setup::Beside(_));
     (case.probe.protocol, case.probe.frontend) == (Protocol::Tcp, Frontend::NodePort(node))
         && case.probe.size > FITS_MTU
-        && kube_proxy.contains(&Seen::Failed(Outcome::TimedOut))
-        && !reached.contains(&None)
-        && kube_proxy.iter().filter_map(Seen::backend).all(|backend| reached.contains(&Some(backend)))
+        && (is_better(ours, kube_proxy) || is_kube_proxy && is_better(kube_proxy, ours))
 }
 
 fn delivers_fragments(case: &Case<'_>) -> bool {

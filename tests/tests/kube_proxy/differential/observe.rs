@@ -80,8 +80,10 @@ pub(super) fn observe(site: &Site, batch: &Batch) -> Result<Vec<Observation>> {
     let service = |index: usize| batch.services[index].before.service(&batch.allocation(index));
     let (cluster, indexes) = (&site.cluster, 0..batch.services.len());
     let mut run = Run { site, batch, probes: batch.probes.iter().map(State::new).collect() };
+    // Firewall rules and the deletion of stale UDP flows follow a change of the maps, but precede the next change.
+    let settle = || cluster.sync().and_then(|()| cluster.sync());
     indexes.clone().for_each(|index| cluster.apply(&service(index)));
-    cluster.sync()?;
+    settle()?;
     run.open_connections(0)?;
 
     for (index, generated) in batch.services.iter().enumerate() {
@@ -90,9 +92,7 @@ pub(super) fn observe(site: &Site, batch: &Batch) -> Result<Vec<Observation>> {
             None => cluster.delete(&service(index)),
         }
     }
-    // Stale UDP flows are deleted after the new rules are installed, but before the next change is.
-    cluster.sync()?;
-    cluster.sync()?;
+    settle()?;
     for state in &mut run.probes {
         state.held.values_mut().for_each(|connection| connection.request(state.probe.size));
     }
