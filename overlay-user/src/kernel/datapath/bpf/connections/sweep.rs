@@ -130,10 +130,11 @@ impl Pass<'_> {
     ) -> Result<(), DatapathError> {
         let is_reply = entry.has(Connection::REPLY);
         let has_port = self.has_port(key.ifindex);
-        let is_stale =
-            |entry: &Connection| !has_port || entry.is_expired(key.protocol, &self.timeouts, now());
+        // A lookup and a deletion are not atomic, and a new connection may reuse the tuple of a closed one in between. An
+        // LRU map evicts its expired entries itself.
+        let is_expired = store == Store::Assured && entry.is_expired(key.protocol, &self.timeouts, now());
         // An assured reply entry goes with its original. In an LRU map, the original may have been evicted.
-        if is_stale(entry) && !(is_reply && store == Store::Assured) {
+        if (is_expired || !has_port) && !(is_reply && store == Store::Assured) {
             let mut maps = table.maps();
             let map = maps.entries(store);
             // A program may have refreshed or replaced the entry since the batch was read.
