@@ -1,4 +1,4 @@
-//! NodePorts and packets that fit the underlay, but not the pod network.
+//! A NodePort, and packets that fit the underlay, but not the pod network.
 
 use anyhow::{Context as _, Result};
 use overlay_lab::{
@@ -47,7 +47,9 @@ fn full_size_segments_pass_between_a_node_and_host_network_backends() -> Result<
         let open = || Connection::open(Protocol::Tcp, 0, (ip, 30080).into());
         let mut connections =
             cluster.node(0).enter(|| (0..24).map(|_| open()).collect::<Result<Vec<_>, _>>())??;
-        connections.iter_mut().for_each(|connection| connection.request(1440));
+        for connection in &mut connections {
+            connection.request(1440);
+        }
         client::wait(&mut connections, scaled(Duration::from_secs(2)))?;
         for connection in &connections {
             assert!(

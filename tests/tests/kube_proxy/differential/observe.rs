@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io::ErrorKind,
     net::IpAddr,
     time::Duration,
 };
@@ -187,6 +188,8 @@ impl Run<'_> {
         }
         self.finish()?;
         for State { held, seen, .. } in &mut self.probes {
+            // A process that another test forks holds the closed socket until it calls `exec`.
+            held.retain(|_, next| *next.outcome() != Outcome::Failed(ErrorKind::AddrNotAvailable));
             let failure = |outcome: &Outcome| backend(outcome).is_none().then(|| outcome.clone());
             seen.reopened = held.iter().map(|(backend, next)| (*backend, failure(next.outcome()))).collect();
         }
