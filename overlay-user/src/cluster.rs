@@ -42,8 +42,8 @@ mod vteps;
 #[cfg(test)]
 pub(crate) use self::service::{MAX_BACKENDS, MAX_PORTS};
 pub(crate) use self::{
-    address::not_unicast,
-    endpoint::{MAX_LABELS, derived_mac},
+    address::{check_prefix, not_unicast, parse_allowed_ip},
+    endpoint::{MAX_IPS, MAX_LABELS, derived_mac},
     name::check_name,
     network::read_mtu,
     node::{read_vtep, read_vteps},

@@ -104,7 +104,8 @@ fn endpoint_info(
         service: endpoint.service.clone(),
     };
     let ports = binding.map_or_else(Vec::new, |binding| binding.ports.iter().map(Into::into).collect());
-    LabelledEndpoint { info, labels: endpoint.labels.clone(), ports }
+    let allowed_ips = endpoint.allowed_ips.iter().map(ToString::to_string).collect();
+    LabelledEndpoint { info, labels: endpoint.labels.clone(), allowed_ips, ports }
 }
 
 fn quarantined(
@@ -130,7 +131,7 @@ fn quarantined(
         why: Some(reason),
         service: endpoint.service,
     };
-    LabelledEndpoint { info, labels: endpoint.labels, ports: Vec::new() }
+    LabelledEndpoint { info, labels: endpoint.labels, allowed_ips: Vec::new(), ports: Vec::new() }
 }
 
 /// The drop counters by reason and network. A reason that never occurred is listed once, with 0.

@@ -324,6 +324,9 @@ pub struct EndpointAdd {
     /// IP addresses, with or without a prefix length.
     #[serde(default)]
     pub ips: Vec<String>,
+    /// Additional source addresses or prefixes; at most eight together with its own addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allowed_ips: Vec<String>,
     /// The MAC address.
     #[serde(default)]
     pub mac: Option<String>,

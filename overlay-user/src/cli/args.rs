@@ -287,6 +287,9 @@ pub(super) struct EndpointAdd {
     /// IPv4 or IPv6 address (repeatable)
     #[arg(long = "ip", value_name = "ADDR[/LEN]", value_parser = parse::address)]
     pub(super) ips: Vec<String>,
+    /// Additional source address or prefix, for a floating address, a router or a VPN (repeatable)
+    #[arg(long = "allow-ip", value_name = "CIDR", value_delimiter = ',', value_parser = parse::allowed_ip)]
+    pub(super) allowed_ips: Vec<String>,
     /// MAC address
     #[arg(long, value_name = "MAC", value_parser = parse::mac)]
     pub(super) mac: Option<String>,

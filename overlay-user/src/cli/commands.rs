@@ -167,6 +167,7 @@ async fn endpoint_add(client: &Client, args: &EndpointAdd) -> anyhow::Result<Str
     let add = types::EndpointAdd {
         network: args.network.clone(),
         ips: args.ips.clone(),
+        allowed_ips: args.allowed_ips.clone(),
         mac: args.mac.clone(),
         name: args.name.clone(),
         labels: args.labels.clone(),

@@ -81,7 +81,9 @@ pub(super) fn endpoints(endpoints: &[LabelledEndpoint]) -> String {
     table(["ID", "NODE", "NAME", "SERVICE", "IPS", "MAC", "IFNAME", "STATE"], rows, "no endpoints")
 }
 
-pub(super) fn endpoint(LabelledEndpoint { info: endpoint, labels, ports }: &LabelledEndpoint) -> String {
+pub(super) fn endpoint(
+    LabelledEndpoint { info: endpoint, labels, allowed_ips, ports }: &LabelledEndpoint,
+) -> String {
     fields([
         ("id", endpoint.id.clone()),
         ("network", endpoint.network.clone()),
@@ -92,6 +94,7 @@ pub(super) fn endpoint(LabelledEndpoint { info: endpoint, labels, ports }: &Labe
         ("state", endpoint_state(endpoint.state).to_owned()),
         ("mac", endpoint.mac.clone()),
         ("ips", endpoint.ips.join("\n")),
+        ("allowed ips", allowed_ips.join("\n")),
         ("ports", ports.iter().map(port).collect::<Vec<_>>().join("\n")),
         ("ifname", text(endpoint.ifname.as_ref())),
         ("netns", text(endpoint.netns.as_ref())),

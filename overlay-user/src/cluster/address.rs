@@ -35,27 +35,31 @@ pub(super) fn unicast_ip(value: &Value<'_>) -> Result<IpAddr, DocumentError> {
 
 /// Parses a prefix, which must have no host bits set.
 pub(super) fn prefix(value: &Value<'_>) -> Result<IpNet, DocumentError> {
-    let text = value.string()?;
-    let prefix: IpNet = text.parse().map_err(|_| {
-        value.error(&match text.parse::<IpAddr>() {
-            Ok(ip) => {
-                let length = if ip.is_ipv4() { 24 } else { 64 };
-                format!("{ip} has no prefix length; write it like \"{ip}/{length}\"")
-            }
-            Err(_) => format!("{} is not a valid prefix; write it like \"10.1.0.0/24\"", quoted(text)),
-        })
+    parse_prefix(value.string()?).map_err(|message| value.error(&message))
+}
+
+fn parse_prefix(text: &str) -> Result<IpNet, String> {
+    let prefix: IpNet = text.parse().map_err(|_| match text.parse::<IpAddr>() {
+        Ok(ip) => {
+            let length = if ip.is_ipv4() { 24 } else { 64 };
+            format!("{ip} has no prefix length; write it like \"{ip}/{length}\"")
+        }
+        Err(_) => format!("{} is not a valid prefix; write it like \"10.1.0.0/24\"", quoted(text)),
     })?;
-    without_host_bits(value, prefix)
+    check_prefix(prefix)
 }
 
 /// Parses a prefix, or a bare address as a /32 or /128.
 pub(super) fn prefix_or_ip(value: &Value<'_>) -> Result<IpNet, DocumentError> {
-    match value.string()?.parse::<IpAddr>() {
-        Ok(ip) if ip.is_unspecified() => {
-            Err(value.error(&format!("{ip} is never a source address; leave it out")))
-        }
-        Ok(ip) => without_host_bits(value, IpNet::from(ip)),
-        Err(_) => prefix(value),
+    parse_allowed_ip(value.string()?).map_err(|message| value.error(&message))
+}
+
+/// Parses an item of `allowed_ips`: a prefix, or a bare address as a /32 or /128.
+pub(crate) fn parse_allowed_ip(text: &str) -> Result<IpNet, String> {
+    match text.parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => Err(format!("{ip} is never a source address; leave it out")),
+        Ok(ip) => check_prefix(IpNet::from(ip)),
+        Err(_) => parse_prefix(text),
     }
 }
 
@@ -79,10 +83,11 @@ pub(super) fn mac(value: &Value<'_>) -> Result<MacAddr, DocumentError> {
     Ok(mac)
 }
 
-fn without_host_bits(value: &Value<'_>, prefix: IpNet) -> Result<IpNet, DocumentError> {
-    not_mapped(prefix.addr()).map_err(|message| value.error(&message))?;
+/// Rejects a prefix that has host bits set, or is IPv4-mapped.
+pub(crate) fn check_prefix(prefix: IpNet) -> Result<IpNet, String> {
+    not_mapped(prefix.addr())?;
     if prefix != prefix.trunc() {
-        return Err(value.error(&format!("{prefix} has host bits set; write \"{}\"", prefix.trunc())));
+        return Err(format!("{prefix} has host bits set; write \"{}\"", prefix.trunc()));
     }
     Ok(prefix)
 }

@@ -11,7 +11,7 @@ use crate::util::{
 };
 
 /// Maximum number of `ips` and `allowed_ips` combined, per endpoint.
-pub(super) const MAX_IPS: usize = 8;
+pub(crate) const MAX_IPS: usize = 8;
 /// Maximum number of `allowed_macs` per endpoint.
 const MAX_ALLOWED_MACS: usize = 3;
 /// Maximum number of labels per endpoint.

@@ -15,6 +15,10 @@ pub struct EndpointRequest {
     pub network: String,
     /// Its addresses. If empty, a new endpoint gets one for each family of the network.
     pub ips: Vec<IpAddr>,
+    /// Whether a new endpoint also gets an address of each family that `ips` lacks.
+    pub all_families: bool,
+    /// Additional source prefixes that it may use.
+    pub allowed_ips: Vec<IpNet>,
     /// Its MAC address. If absent, a new endpoint derives one from its first address.
     pub mac: Option<MacAddr>,
     /// An optional name to refer to it by.

@@ -126,7 +126,10 @@ fn labels(
     let labels = stored.iter().filter_map(|(id, endpoint)| {
         let name = containers.get(id)?;
         let service = name.service.as_deref().map(shortened);
-        Some((endpoint.id.clone(), EndpointLabels { name: shortened(&name.name), service }))
+        Some((
+            endpoint.id.clone(),
+            EndpointLabels { name: shortened(&name.name), service, allowed_ips: None },
+        ))
     });
     labels.filter(|(_, labels)| check_name(&labels.name, true).is_ok()).collect()
 }

@@ -11,6 +11,7 @@ impl From<EditError> for ApiError {
             EditError::Address(_) | EditError::TooManyAddresses(_) => {
                 Self::invalid(format!("--ip: {message}"))
             }
+            EditError::TooManyAllowedIps => Self::invalid(format!("--allow-ip: {message}")),
             EditError::MacNotUnicast(_) => Self::invalid(format!("--mac: {message}")),
             EditError::NoSubnets => Self::invalid(format!("--subnet: {message}")),
             EditError::NoNetwork(_)

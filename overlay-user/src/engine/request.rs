@@ -8,12 +8,15 @@ use ipnet::IpNet;
 use overlay_common::Vni;
 
 pub(crate) use self::service::{as_put, service, service_id};
+use super::refusal::EditError;
 use crate::{
     api::{
         server::{ApiError, ApiResult},
         types::{EndpointAdd, NetworkCreate},
     },
-    cluster::{Cluster, EndpointRequest, MAX_LABELS, Network, check_name, network_block},
+    cluster::{
+        Cluster, EndpointRequest, MAX_IPS, MAX_LABELS, Network, check_name, network_block, parse_allowed_ip,
+    },
 };
 
 /// Validates a new network before it goes to a store.
@@ -79,7 +82,31 @@ pub(crate) fn endpoint(add: &EndpointAdd, network: &Network) -> ApiResult<Endpoi
     check_labels(&add.labels)?;
     let requested = EndpointRequest::read(network, &add.ips, add.mac.as_deref());
     let requested = requested.map_err(|error| ApiError::invalid(error.to_string()))?;
-    Ok(EndpointRequest { name: add.name.clone(), labels: add.labels.clone(), host: add.host, ..requested })
+    Ok(EndpointRequest {
+        // Container runtimes expect what their own IPAM gives.
+        all_families: add.attachment.is_some(),
+        allowed_ips: allowed_ips(&add.allowed_ips)?,
+        name: add.name.clone(),
+        labels: add.labels.clone(),
+        host: add.host,
+        ..requested
+    })
+}
+
+/// Parses the additional source prefixes of an endpoint, and drops duplicates.
+pub(crate) fn allowed_ips(texts: &[String]) -> ApiResult<Vec<IpNet>> {
+    let mut prefixes = Vec::new();
+    for text in texts {
+        let prefix = parse_allowed_ip(text.trim())
+            .map_err(|message| ApiError::invalid(format!("--allow-ip: {message}")))?;
+        if !prefixes.contains(&prefix) {
+            prefixes.push(prefix);
+        }
+        if prefixes.len() >= MAX_IPS {
+            return Err(EditError::TooManyAllowedIps.into());
+        }
+    }
+    Ok(prefixes)
 }
 
 /// Checks the labels of an endpoint.

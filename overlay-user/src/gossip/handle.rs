@@ -198,6 +198,15 @@ impl Gossip {
         self.change(|machine| machine.name_endpoint(id, name, service)).await
     }
 
+    /// Replaces the additional source prefixes of a local endpoint.
+    pub async fn set_allowed_ips(
+        &self,
+        id: &EndpointId,
+        prefixes: Vec<IpNet>,
+    ) -> Result<(), MembershipError> {
+        self.change(|machine| machine.set_allowed_ips(id, prefixes)).await
+    }
+
     /// Deletes a network that has no endpoints.
     pub async fn delete_network(&self, name: &str) -> Result<(), MembershipError> {
         self.change_with_retry(|machine| machine.delete_network(name)).await

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use ipnet::IpNet;
+
 use super::Endpoints;
 use crate::{
     api::{
@@ -30,6 +32,7 @@ impl Endpoints {
                 && requested.mac.is_none_or(|mac| mac == endpoint.mac)
                 && (requested.name.is_none() || requested.name == endpoint.name)
                 && (requested.labels.is_empty() || requested.labels == endpoint.labels)
+                && requested.allowed_ips == endpoint.allowed_ips
                 && state.bound(id).is_none()
                 && !self.attaching.contains(id)
         };
@@ -53,10 +56,16 @@ pub(in crate::agent) fn find_declared(add: &EndpointAdd, state: &State) -> ApiRe
     let network = state.network(&add.network).map_err(|error| ApiError::invalid(error.to_string()))?;
     let requested = request::endpoint(add, network)?;
     let found = state.find_declared(&requested);
-    let endpoint = found.map_err(|error| not_declared(error, &requested.labels))?;
+    let endpoint = found.map_err(|error| not_declared(error, &requested))?;
     if let Some(label) = requested.labels.iter().find(|label| !endpoint.labels.contains(label)) {
         return Err(ApiError::invalid(format!(
             "--label: the endpoint lacks the label {label:?}; leave it out, or add it to the endpoint's labels in the cluster file"
+        )));
+    }
+    let is_allowed = |prefix: &&IpNet| endpoint.allowed_ips.iter().any(|allowed| allowed.contains(*prefix));
+    if let Some(prefix) = requested.allowed_ips.iter().find(|prefix| !is_allowed(prefix)) {
+        return Err(ApiError::invalid(format!(
+            "--allow-ip: the endpoint may not use {prefix}; leave it out, or add it to the endpoint's allowed_ips in the cluster file"
         )));
     }
     Ok(endpoint.id())
@@ -83,13 +92,16 @@ pub(in crate::agent) fn choose_declared(add: &mut EndpointAdd, state: &State) ->
     Ok(())
 }
 
-/// Converts the error, and adds the labels to the `[[endpoint]]` block that it proposes.
-fn not_declared(mut error: BindError, labels: &[String]) -> ApiError {
-    if let BindError::NotDeclared { block, .. } = &mut error
-        && !labels.is_empty()
-    {
-        // Writing to a `String` cannot fail.
-        let _infallible = writeln!(block, "labels = {labels:?}");
+/// Converts the error, and adds the requested labels and prefixes to the `[[endpoint]]` block that it proposes.
+fn not_declared(mut error: BindError, requested: &EndpointRequest) -> ApiError {
+    if let BindError::NotDeclared { block, .. } = &mut error {
+        let allowed_ips: Vec<String> = requested.allowed_ips.iter().map(ToString::to_string).collect();
+        for (key, values) in [("labels", &requested.labels), ("allowed_ips", &allowed_ips)] {
+            if !values.is_empty() {
+                // Writing to a `String` cannot fail.
+                let _infallible = writeln!(block, "{key} = {values:?}");
+            }
+        }
     }
     ApiError::invalid(error.to_string())
 }

@@ -76,7 +76,7 @@ pub(super) fn web() -> LabelledEndpoint {
         service: None,
     };
     let port = PublishedPort { protocol: "tcp".into(), address: None, port: 8080, target: 80 };
-    LabelledEndpoint { info, labels: vec!["www".into()], ports: vec![port] }
+    LabelledEndpoint { info, labels: vec!["www".into()], allowed_ips: vec!["::/0".into()], ports: vec![port] }
 }
 
 pub(super) fn www() -> ServiceInfo {

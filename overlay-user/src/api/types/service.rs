@@ -134,6 +134,9 @@ pub struct LabelledEndpoint {
     /// Labels that services can select it by.
     #[serde(default)]
     pub labels: Vec<String>,
+    /// Additional source prefixes that it may use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allowed_ips: Vec<String>,
     /// The host ports that forward to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PublishedPort>,

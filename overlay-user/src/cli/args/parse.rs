@@ -28,6 +28,10 @@ pub(super) fn address(text: &str) -> Result<String, String> {
     }
 }
 
+pub(super) fn allowed_ip(text: &str) -> Result<String, String> {
+    crate::cluster::parse_allowed_ip(text.trim()).map(|prefix| prefix.to_string())
+}
+
 pub(super) fn mac(text: &str) -> Result<String, String> {
     MacAddr::from_str(text).map(|mac| mac.to_string()).map_err(|error| error.to_string())
 }

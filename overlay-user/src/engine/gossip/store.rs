@@ -41,6 +41,9 @@ impl Store for GossipEngine {
                 for name in std::iter::once(&labels.name).chain(&labels.service) {
                     request::check_label("name", name)?;
                 }
+                if let Some(allowed_ips) = &labels.allowed_ips {
+                    gossip.set_allowed_ips(&id, request::allowed_ips(allowed_ips)?).await?;
+                }
                 gossip.name_endpoint(&id, labels.name, labels.service).await?;
             }
             Edit::CreateService(create) => {

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni};
 
-use super::record::{MAX_IPS, MAX_PREFIXES};
-use crate::cluster::{EndpointId, NodePort, PublishError, Route, RouteError, ServiceId};
+use super::record::MAX_PREFIXES;
+use crate::cluster::{EndpointId, MAX_IPS, NodePort, PublishError, Route, RouteError, ServiceId};
 
 /// The reason for rejecting a change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +51,11 @@ pub enum MembershipError {
     /// An endpoint has too many addresses.
     #[error("an endpoint has at most {MAX_IPS} addresses, not {0}; leave some out")]
     TooManyAddresses(usize),
+    /// An endpoint has too many additional source prefixes.
+    #[error(
+        "an endpoint has at most {MAX_IPS} addresses and allowed prefixes together; use fewer, shorter prefixes"
+    )]
+    TooManyAllowedIps,
     /// A MAC address is not unicast.
     #[error("{0} is not a valid unicast MAC address; choose one whose first byte is even")]
     MacNotUnicast(MacAddr),

@@ -82,6 +82,8 @@ pub(super) struct NetworkIndex {
     pub(super) ids: BTreeMap<EndpointId, Vec<Arc<str>>>,
     /// The endpoints that have an address, and their nodes.
     pub(super) ips: HashMap<IpAddr, Vec<(Arc<str>, EndpointId)>>,
+    /// Reference counts of the single addresses in `allowed_ips`, which are not allocated.
+    pub(super) floating: HashMap<IpAddr, usize>,
     /// The claims on each block: Lamport count and node.
     pub(super) blocks: BTreeMap<IpNet, Vec<(u64, Arc<str>)>>,
 }
@@ -159,6 +161,9 @@ impl Index {
                 for ip in &record.ips {
                     network.ips.entry(*ip).or_default().push((Arc::clone(node), id.clone()));
                 }
+                for ip in record.floating_ips() {
+                    *network.floating.entry(ip).or_default() += 1;
+                }
             }
             (Key::Block(name, block), Record::Block(record)) => {
                 let claims = self.network_entry(name).blocks.entry(*block).or_default();
@@ -225,6 +230,11 @@ impl Index {
                 if holders.is_empty() {
                     network.ips.remove(ip);
                 }
+            }
+        }
+        for ip in record.floating_ips() {
+            if let Some(count) = network.floating.remove(&ip).filter(|count| *count > 1) {
+                network.floating.insert(ip, count - 1);
             }
         }
         self.prune(id.network());

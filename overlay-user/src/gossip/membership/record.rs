@@ -19,7 +19,7 @@ use overlay_common::Vni;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    cluster::{EndpointId, MAX_LABELS, NodePort, Route, ServiceId, check_name},
+    cluster::{EndpointId, MAX_IPS, MAX_LABELS, NodePort, Route, ServiceId, check_name, check_prefix},
     wireguard::NodeKey,
 };
 
@@ -35,8 +35,6 @@ pub use self::{
 
 /// Maximum size of a value in bytes, except for services. The largest endpoint needs a little over half of it.
 pub const MAX_BYTES: usize = 2048;
-/// Maximum number of addresses of an endpoint.
-pub(super) const MAX_IPS: usize = 8;
 /// Maximum number of removed nodes that a node lists. All nodes forget a removed node within an hour, so the most
 /// recent entries suffice.
 pub const MAX_GONE: usize = 8;
@@ -186,6 +184,9 @@ pub struct EndpointRecord {
     pub vni: u32,
     /// Its addresses.
     pub ips: Vec<IpAddr>,
+    /// Additional source prefixes that it may use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allowed_ips: Vec<IpNet>,
     /// A name to select it by.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
@@ -198,6 +199,14 @@ pub struct EndpointRecord {
     /// Whether it is a host endpoint, which is deleted with its network, rather than a container's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host: bool,
+}
+
+impl EndpointRecord {
+    /// The single addresses among its `allowed_ips`.
+    pub(super) fn floating_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let single = self.allowed_ips.iter().filter(|prefix| prefix.prefix_len() == prefix.max_prefix_len());
+        single.map(IpNet::addr)
+    }
 }
 
 /// A leased block.
@@ -345,7 +354,9 @@ impl Record {
                 named(&record.stamp.node) && record.network.as_ref().is_none_or(Definition::is_valid)
             }
             Self::Endpoint(record) => {
-                (1..=MAX_IPS).contains(&record.ips.len())
+                !record.ips.is_empty()
+                    && record.ips.len() + record.allowed_ips.len() <= MAX_IPS
+                    && record.allowed_ips.iter().all(|prefix| check_prefix(*prefix).is_ok())
                     && record.name.as_deref().is_none_or(named)
                     && record.service.as_deref().is_none_or(named)
                     && record.labels.len() <= MAX_LABELS

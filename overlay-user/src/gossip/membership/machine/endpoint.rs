@@ -2,16 +2,17 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use overlay_common::MacAddr;
 
 use super::{MAX_NODE_ENDPOINTS, Machine};
 use crate::{
-    cluster::{EndpointId, EndpointRequest, derived_mac},
+    cluster::{EndpointId, EndpointRequest, MAX_IPS, derived_mac},
     gossip::membership::{
         error::MembershipError,
         known::RecordSet,
         liveness::Alive,
-        record::{EndpointRecord, Key, MAX_IPS, Record},
+        record::{EndpointRecord, Key, Record},
         resolve,
     },
 };
@@ -48,34 +49,32 @@ impl Machine {
         if self.is_full() {
             return Err(MembershipError::EndpointLimit(self.limits.endpoints));
         }
-        let ips = if request.ips.is_empty() {
-            self.lease(&network)?
-        } else {
-            if request.ips.len() > MAX_IPS {
-                return Err(MembershipError::TooManyAddresses(request.ips.len()));
+        if request.ips.len() > MAX_IPS {
+            return Err(MembershipError::TooManyAddresses(request.ips.len()));
+        }
+        for (index, ip) in request.ips.iter().enumerate() {
+            network.check_address(*ip).map_err(MembershipError::Address)?;
+            if request.ips[..index].contains(ip) {
+                return Err(MembershipError::Address(format!("{ip} is specified twice; specify it once")));
             }
-            for (index, ip) in request.ips.iter().enumerate() {
-                network.check_address(*ip).map_err(MembershipError::Address)?;
-                if request.ips[..index].contains(ip) {
-                    return Err(MembershipError::Address(format!(
-                        "{ip} is specified twice; specify it once"
-                    )));
-                }
-                let keeps = |node: &str| !(ip.is_ipv4() && is_overridden(self, node));
-                if let Some((node, id)) = self.holder_of(&network.name, *ip, keeps) {
-                    return Err(MembershipError::AddressTaken {
-                        ip: *ip,
-                        id: id.clone(),
-                        node: node.to_owned(),
-                    });
-                }
-                // If the external allocator has reassigned a VIP, its service is about to be deleted.
-                if !(adopts && ip.is_ipv4()) {
-                    self.check_not_vip(&network.name, *ip)?;
-                }
+            let keeps = |node: &str| !(ip.is_ipv4() && is_overridden(self, node));
+            if let Some((node, id)) = self.holder_of(&network.name, *ip, keeps) {
+                return Err(MembershipError::AddressTaken { ip: *ip, id: id.clone(), node: node.to_owned() });
             }
-            request.ips
-        };
+            // If the external allocator has reassigned a VIP, its service is about to be deleted.
+            if !(adopts && ip.is_ipv4()) {
+                self.check_not_vip(&network.name, *ip)?;
+            }
+        }
+        let mut ips = request.ips.clone();
+        if ips.is_empty() || request.all_families && ips.len() < MAX_IPS {
+            ips.extend(self.lease(&network, &request.ips, &request.allowed_ips)?);
+            // The fast path expects the IPv4 address first.
+            ips.sort_by_key(IpAddr::is_ipv6);
+        }
+        if ips.len() + request.allowed_ips.len() > MAX_IPS {
+            return Err(MembershipError::TooManyAllowedIps);
+        }
         let mac = request.mac.or_else(|| derived_mac(&ips)).unwrap_or(MacAddr::ZERO);
         if !mac.is_unicast() {
             return Err(MembershipError::MacNotUnicast(mac));
@@ -92,8 +91,8 @@ impl Machine {
         }
         let count = self.stamp()?.count;
         let vni = network.vni.get();
-        let EndpointRequest { name, labels, host, .. } = request;
-        let record = EndpointRecord { count, vni, ips, name, service: None, labels, host };
+        let EndpointRequest { allowed_ips, name, labels, host, .. } = request;
+        let record = EndpointRecord { count, vni, ips, allowed_ips, name, service: None, labels, host };
         self.publish(Key::Endpoint(id.clone()), Some(Record::Endpoint(record)));
         Ok(id)
     }
@@ -109,6 +108,33 @@ impl Machine {
         name: String,
         service: Option<String>,
     ) -> Result<(), MembershipError> {
+        self.update_endpoint(id, |record| {
+            (record.name, record.service) = (Some(name), service);
+            Ok(())
+        })
+    }
+
+    /// Replaces the additional source prefixes of a local endpoint.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node has no such endpoint, or there are too many prefixes.
+    pub fn set_allowed_ips(&mut self, id: &EndpointId, prefixes: Vec<IpNet>) -> Result<(), MembershipError> {
+        self.update_endpoint(id, |record| {
+            if record.ips.len() + prefixes.len() > MAX_IPS {
+                return Err(MembershipError::TooManyAllowedIps);
+            }
+            record.allowed_ips = prefixes;
+            Ok(())
+        })
+    }
+
+    /// Publishes the record of a local endpoint again, if `update` changes it.
+    fn update_endpoint(
+        &mut self,
+        id: &EndpointId,
+        update: impl FnOnce(&mut EndpointRecord) -> Result<(), MembershipError>,
+    ) -> Result<(), MembershipError> {
         let key = Key::Endpoint(id.clone());
         let own = self.own().find_map(|(own, record)| match record {
             Record::Endpoint(record) if *own == key => Some(record.clone()),
@@ -122,9 +148,10 @@ impl Machine {
             | Record::Published(_) => None,
         });
         let own = own.ok_or_else(|| MembershipError::NoEndpoint(id.clone()))?;
-        let named = EndpointRecord { name: Some(name), service, ..own.clone() };
-        if named != own {
-            self.publish(key, Some(Record::Endpoint(named)));
+        let mut updated = own.clone();
+        update(&mut updated)?;
+        if updated != own {
+            self.publish(key, Some(Record::Endpoint(updated)));
         }
         Ok(())
     }

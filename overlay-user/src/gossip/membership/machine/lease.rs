@@ -37,36 +37,45 @@ impl Machine {
         let network = found.ok_or_else(|| MembershipError::NoNetwork(network.to_owned()))?;
         let now = self.liveness.now();
         self.pending_ips.retain(|_, since| now.saturating_sub(*since) < PENDING_TTL);
-        let ip = self.lease_from(&network, &[subnet])?.ok_or(MembershipError::Settling)?;
+        let ip = self.lease_from(&network, &[subnet], &[])?.ok_or(MembershipError::Settling)?;
         self.pending_ips.insert((network.name, ip), now);
         Ok(ip)
     }
 
-    /// Allocates one address for each address family of a network.
-    pub(super) fn lease(&mut self, network: &Network) -> Result<Vec<IpAddr>, MembershipError> {
+    /// Allocates one address for each address family of a network that `ips` has none of.
+    pub(super) fn lease(
+        &mut self,
+        network: &Network,
+        ips: &[IpAddr],
+        allowed_ips: &[IpNet],
+    ) -> Result<Vec<IpAddr>, MembershipError> {
         let mut found = Vec::new();
         for is_v4 in [true, false] {
             let family = network.subnets.iter().filter(|subnet| subnet.network().is_ipv4() == is_v4);
             let family: Vec<IpNet> = family.copied().collect();
-            if !family.is_empty() {
-                found.push(self.lease_from(network, &family)?);
+            if !family.is_empty() && !ips.iter().any(|ip| ip.is_ipv4() == is_v4) {
+                found.push(self.lease_from(network, &family, allowed_ips)?);
             }
         }
         // Try both families before failing, so that their claims settle concurrently.
         found.into_iter().collect::<Option<Vec<IpAddr>>>().ok_or(MembershipError::Settling)
     }
 
-    /// Allocates an address from the given subnets; `None` while a block is settling.
+    /// Allocates an address from the given subnets; `None` while a block is settling. It skips floating addresses: the
+    /// single addresses among the `allowed_ips` of the new endpoint and of all others.
     fn lease_from(
         &mut self,
         network: &Network,
         subnets: &[IpNet],
+        allowed_ips: &[IpNet],
     ) -> Result<Option<IpAddr>, MembershipError> {
         let name = network.name.as_str();
         let definition = self.known.index().definitions.get(name);
         let reserved = definition.map_or(&[][..], |definition| definition.reserved.as_slice());
         let is_used = |ip: IpAddr| {
             self.ip_owner(name, ip).is_some()
+                || allowed_ips.contains(&IpNet::from(ip))
+                || self.known.index().network(name).is_some_and(|index| index.floating.contains_key(&ip))
                 || self.check_not_vip(name, ip).is_err()
                 || self.pending_ips.contains_key(&(name.to_owned(), ip))
         };

@@ -28,7 +28,7 @@ impl Machine {
         }
         self.check_service_limit()?;
         if service.vips.is_empty() {
-            service.vips = self.lease(&network)?;
+            service.vips = self.lease(&network, &[], &[])?;
         }
         service.check().map_err(MembershipError::Service)?;
         for vip in &service.vips {

@@ -135,6 +135,7 @@ impl<'k> Claim<'k> {
             name: self.record.name.clone(),
             service: self.record.service.clone(),
             labels: self.record.labels.clone(),
+            allowed_ips: self.record.allowed_ips.clone(),
             ..Endpoint::default()
         }
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{blue, machine, request};
 use crate::{
-    cluster::EndpointId,
+    cluster::{EndpointId, EndpointRequest},
     gossip::membership::{
         error::MembershipError,
         machine::Machine,
@@ -112,4 +112,17 @@ fn idle_blocks_are_released() {
     assert_eq!((nodes.blocks(0), nodes.blocks(1)), (1, 1));
     nodes.advance(11 * 60 * 1000);
     assert_eq!((nodes.blocks(0), nodes.blocks(1)), (0, 1), "{kept} is there");
+}
+
+#[test]
+fn a_floating_address_is_not_allocated_while_an_endpoint_allows_it() {
+    let mut nodes = Nodes::new(2, "10.1.0.0/30");
+    let allowed_ips = vec!["10.1.0.2/32".parse().expect("a prefix")];
+    let id =
+        nodes.0[0].add_endpoint(EndpointRequest { allowed_ips, ..request(&["10.1.0.1"]) }).expect("added");
+    nodes.advance(100);
+    assert_eq!(nodes.add(1), Err(MembershipError::Exhausted("blue".to_owned())));
+    nodes.0[0].set_allowed_ips(&id, Vec::new()).expect("replaced");
+    nodes.advance(100);
+    assert_eq!(nodes.add(1).expect("allocated").to_string(), "blue.02420a010002");
 }

@@ -99,3 +99,22 @@ fn overloaded_host_still_detects_dead_peers() {
     }
     assert_eq!(liveness.state("h2", Mode::Up), Alive::Dead);
 }
+
+#[test]
+fn allowed_ips_reach_peers_and_can_be_replaced() {
+    let prefixes =
+        |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a prefix")).collect::<Vec<_>>();
+    let mut one = machine("h1", 1);
+    one.create_network("blue", None, blue()).expect("created");
+    let allowed_ips = prefixes(&["10.1.0.100/32", "192.168.0.0/16"]);
+    let id = one.add_endpoint(EndpointRequest { allowed_ips: allowed_ips.clone(), ..request(&["10.1.0.9"]) });
+    let id = id.expect("added");
+    assert_peer_agrees(&mut one);
+    assert_eq!(one.view().cluster.endpoints[&id].allowed_ips, allowed_ips);
+    assert_eq!(
+        one.set_allowed_ips(&id, prefixes(&["10.9.0.0/16"; 8])),
+        Err(MembershipError::TooManyAllowedIps)
+    );
+    one.set_allowed_ips(&id, Vec::new()).expect("replaced");
+    assert!(one.view().cluster.endpoints[&id].allowed_ips.is_empty());
+}
