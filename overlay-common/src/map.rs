@@ -36,6 +36,8 @@ pub const MAX_MEMBERS: u32 = 1 << 18;
 pub const MAX_NETS: u32 = 1 << 16;
 /// Maximum number of nodes; the size of `VTEPS`.
 pub const MAX_VTEPS: u32 = 8192;
+/// Maximum number of devices between which this node forwards the VXLAN packets of other nodes.
+pub const MAX_UPLINKS: usize = 32;
 /// Maximum number of local ports.
 pub const MAX_PORTS: u32 = 4096;
 /// Maximum number of source MAC addresses per port.
@@ -77,14 +79,18 @@ map_type! {
         pub anchor_v4: u32,
         /// Interface index of the IPv6 anchor, host order; 0 while there is none.
         pub anchor_v6: u32,
-        /// Bits of `NodeConfig::SHARED`.
+        /// Bits of `NodeConfig::SHARED` and `NodeConfig::SHARED_VNI`.
         pub flags: u32,
-    } size 56, align 8
+        /// Interface indexes of the devices through which other nodes are reached; unused slots are 0.
+        pub uplinks: [u32; MAX_UPLINKS],
+    } size 56 + 4 * MAX_UPLINKS, align 8
 }
 
 impl NodeConfig {
     /// Flag: other vxlan devices listen on the UDP port, too.
     pub const SHARED: u32 = 1;
+    /// Flag: some network has `Net::SHARED_VNI`.
+    pub const SHARED_VNI: u32 = 2;
 
     /// Creates the configuration of a node with at most one VTEP address per family and no anchors; `udp_port` in host
     /// order.
@@ -98,6 +104,7 @@ impl NodeConfig {
             anchor_v4: 0,
             anchor_v6: 0,
             flags: 0,
+            uplinks: [0; MAX_UPLINKS],
         }
     }
 

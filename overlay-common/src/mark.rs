@@ -89,8 +89,45 @@ pub const fn needs_return_path(mark: u32) -> bool {
 
 /// Whether a packet has the mark `ANCHOR`. It has passed the host's firewall, whose rules may have set further bits.
 #[inline(always)]
-pub const fn is_anchor(mark: u32) -> bool {
+const fn is_anchor(mark: u32) -> bool {
     mark & (FIREWALL_MASK | ANCHOR) == ANCHOR
+}
+
+/// What `from_underlay` passed to the anchor. It travels in `skb->priority`, because firewall rules such as wg-quick's
+/// overwrite the whole mark. The kernel clears the priority between namespaces too (`____dev_forward_skb`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Anchored {
+    /// A frame of the network with this VNI.
+    Frame(u32),
+    /// The reply to a probe, which arrived at the device with this interface index.
+    Probe(u32),
+}
+
+impl Anchored {
+    const FRAME: u32 = 0x6f00_0000;
+    const PROBE: u32 = 0x7000_0000;
+    const VALUE: u32 = 0x00ff_ffff;
+
+    /// Encodes it as a priority.
+    #[inline(always)]
+    pub const fn priority(self) -> u32 {
+        match self {
+            Self::Frame(vni) => Self::FRAME | vni,
+            Self::Probe(ifindex) => Self::PROBE | ifindex & Self::VALUE,
+        }
+    }
+
+    /// Decodes a packet's metadata; `None` if `from_underlay` did not set it.
+    #[inline(always)]
+    pub const fn parse(mark: u32, priority: u32) -> Option<Self> {
+        match priority & !Self::VALUE {
+            Self::FRAME => Some(Self::Frame(priority & Self::VALUE)),
+            Self::PROBE => Some(Self::Probe(priority & Self::VALUE)),
+            // Before ABI 14 the priority was the bare VNI. During an upgrade, `from_anchor` is replaced first.
+            0 if is_anchor(mark) => Some(Self::Frame(priority)),
+            _ => None,
+        }
+    }
 }
 
 /// The destination encoded in the mark of an encapsulated frame or a multicast copy.

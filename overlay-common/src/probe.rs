@@ -8,6 +8,9 @@
 //! offloaded, like those of containers. `to_underlay` swaps its addresses and ports, so that it seems to come from the
 //! other node, and encapsulates it to that node, which reflects it unchanged. The local stack accepts it only if the
 //! checksum is valid.
+//!
+//! An anchor probe is such a datagram with a broadcast MAC address. When it returns, it passes the host's firewall and the
+//! anchor, like the frames for a container that forwards.
 
 use network_types::{
     ip::{Ipv4Hdr, Ipv6Hdr},

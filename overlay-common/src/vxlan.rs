@@ -1,5 +1,6 @@
 //! The outer headers of VXLAN encapsulation, and their overhead.
 
+mod next_hop;
 mod vtep;
 
 use core::net::IpAddr;
@@ -10,8 +11,11 @@ use network_types::{
     vxlan::VxlanHdr,
 };
 
-pub use self::vtep::{Inner, Route, Vtep};
 pub(crate) use self::vtep::{header, udp};
+pub use self::{
+    next_hop::{MAX_NEXT_HOPS, Multipath, Via},
+    vtep::{Inner, Route, Vtep},
+};
 use crate::{copy::copy_words, header::Eth};
 
 /// The I flag: the VNI is valid (RFC 7348 section 5).

@@ -14,7 +14,7 @@ use overlay_common::{
     header::{Eth, Header, ethertype, protocol},
     map::Fdb,
     mark::{self, VtepMark},
-    vxlan::{self, Encapsulated, Inner, OuterV4, OuterV6, Vtep},
+    vxlan::{self, Encapsulated, Inner, OuterV4, OuterV6, Via, Vtep},
 };
 
 use crate::{
@@ -51,7 +51,7 @@ pub(crate) fn send(pkt: Packet<'_>, vni: u32, fdb: Fdb, flow: &Flow) -> Result<V
         Family::V4 | Family::V6 => push::<OuterV4, _>(pkt, |outer| vtep.write_v4(inner, outer), &to)?,
     };
     match pushed {
-        Grown::Done(pkt) => to.egress.send(pkt, vtep, vtep.is_v6()),
+        Grown::Done(pkt) => to.egress.send(pkt, vtep),
         Grown::AlreadyEncapsulated(pkt) => {
             let context = maps::context()?;
             (context.flow, context.hop.vni, context.hop.fdb) = (*flow, vni, fdb);
@@ -97,17 +97,28 @@ impl Egress {
         }
     }
 
-    /// Transmits an encapsulated frame; `is_v6` is the family of its outer header.
+    /// Transmits an encapsulated frame.
     #[inline(always)]
-    fn send(self, pkt: Packet<'_>, vtep: &Vtep, is_v6: bool) -> Result<Verdict, DropReason> {
+    fn send(self, pkt: Packet<'_>, vtep: &Vtep) -> Result<Verdict, DropReason> {
         let verdict = match self {
             Self::Wireguard(device) => helpers::redirect(pkt, device)?,
-            Self::Underlay if is_v6 => helpers::redirect_neigh_v6(pkt, vtep)?,
-            Self::Underlay => helpers::redirect_neigh_v4(pkt, vtep)?,
+            Self::Underlay => {
+                let via = if vtep.flags & Vtep::MULTIPATH == 0 { None } else { select_next_hop(&pkt, vtep) };
+                helpers::redirect_neigh(pkt, via.unwrap_or(&vtep.via))?
+            }
         };
         maps::count(Counter::ToUnderlay);
         Ok(verdict)
     }
+}
+
+/// Selects among the next hops of a multipath route by the outer source port, so that a flow keeps its path.
+#[inline(always)]
+fn select_next_hop(pkt: &Packet<'_>, vtep: &Vtep) -> Option<&'static Via> {
+    let multipath = maps::multipath(vtep)?;
+    let udp =
+        if vtep.is_v6() { pkt.at::<OuterV6>(0).ok()?.udp.src } else { pkt.at::<OuterV4>(0).ok()?.udp.src };
+    Some(multipath.select(udp))
 }
 
 /// The destination of a frame to be encapsulated.
@@ -190,7 +201,7 @@ pub(crate) fn resend(pkt: Packet<'_>, sent: VtepMark) -> Result<Verdict, Dropped
             return Err(DropReason::NoRoute);
         }
         let egress = if sent.encrypted { Egress::wireguard(vni, vtep)? } else { Egress::Underlay };
-        egress.send(pkt, vtep, vtep.is_v6())
+        egress.send(pkt, vtep)
     });
     verdict.map_err(|reason| Dropped { vni, reason })
 }

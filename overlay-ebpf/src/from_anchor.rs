@@ -10,11 +10,11 @@ use overlay_common::{
     Counter, DropReason, Ip16,
     header::{Eth, ethertype},
     map::Fdb,
-    mark,
+    mark::Anchored,
 };
 
 use crate::{
-    Dropped, Verdict, deliver, maps, multicast,
+    Dropped, Verdict, deliver, helpers, maps, multicast,
     packet::{ETH, Family, Packet},
 };
 
@@ -22,12 +22,17 @@ use crate::{
 #[inline(always)]
 pub(crate) fn run(ctx: &TcContext) -> Result<Verdict, Dropped> {
     let mut pkt = Packet::new(ctx);
-    if !mark::is_anchor(pkt.mark()) {
-        return Err(Dropped::without_vni(DropReason::ForgedAnchor));
-    }
-    let vni = pkt.priority();
+    let anchored = Anchored::parse(pkt.mark(), pkt.priority());
     pkt.set_mark(0);
     pkt.set_priority(0);
+    let vni = match anchored {
+        Some(Anchored::Frame(vni)) => vni,
+        // The host's stack accepts the datagram only from the device at which it arrived.
+        Some(Anchored::Probe(device)) => {
+            return helpers::redirect_ingress(pkt, device).map_err(Dropped::without_vni);
+        }
+        None => return Err(Dropped::without_vni(DropReason::ForgedAnchor)),
+    };
     let network = maps::network(vni).map_err(Dropped::without_vni)?;
     frame(pkt, network).map_err(|reason| Dropped { vni, reason })
 }

@@ -3,7 +3,10 @@
 mod slow_path;
 
 use aya_ebpf::programs::TcContext;
-use overlay_common::{Counter, DropReason, map::Fdb};
+use overlay_common::{
+    Counter, DropReason,
+    map::{Fdb, NodeConfig},
+};
 
 use self::slow_path::{DELIVER, DELIVER_UNPARSED, FLOOD_REQUEST, PASS, PROBE, REDIRECTED, REPLICATE};
 use crate::{Dropped, Verdict, deliver, fast_path, maps, multicast, outer, packet::Packet, stage};
@@ -45,6 +48,10 @@ fn receive<const DECRYPTED: bool>(pkt: Packet<'_>) -> Result<Verdict, Dropped> {
     if let Some(to) = fast_path::received::<DECRYPTED>(&pkt) {
         let dropped = |reason| Dropped { vni: to.vni, reason };
         return deliver(fast_path::decapsulate(pkt, &to).map_err(dropped)?, to.fdb, true).map_err(dropped);
+    }
+    let shares_vni = maps::config().is_ok_and(|config| config.flags & NodeConfig::SHARED_VNI != 0);
+    if !DECRYPTED && shares_vni && slow_path::shared_vni(pkt.skb()) == PASS {
+        return Ok(Verdict::Pass);
     }
     let mut outcome = if DECRYPTED { slow_path::decrypted(pkt.skb()) } else { slow_path::plain(pkt.skb()) };
     if !DECRYPTED && outcome == PROBE {

@@ -5,35 +5,19 @@ use aya_ebpf::{
         TC_ACT_REDIRECT,
         bpf_check_mtu_flags::BPF_MTU_CHK_SEGS,
         bpf_check_mtu_ret::{BPF_MTU_CHK_RET_FRAG_NEEDED, BPF_MTU_CHK_RET_SEGS_TOOBIG},
-        bpf_redir_neigh, bpf_redir_neigh__bindgen_ty_1,
+        bpf_redir_neigh,
     },
     helpers::{
         bpf_check_mtu, bpf_clone_redirect, bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh,
         bpf_redirect_peer,
     },
 };
-use overlay_common::{DropReason, vxlan::Vtep};
+use overlay_common::{DropReason, vxlan::Via};
 
 use crate::{Verdict, packet::Packet};
 
 /// `BPF_F_INGRESS`.
 const INGRESS: u64 = 1;
-/// `AF_INET`.
-const AF_INET: u32 = 2;
-/// `AF_INET6`.
-const AF_INET6: u32 = 10;
-
-/// IPv4 next-hop parameters. Aligned like the IPv6 ones, because the compiler merges adjacent fields into word stores,
-/// and the verifier rejects misaligned stack access.
-#[repr(C, align(8))]
-struct ParamsV4(bpf_redir_neigh);
-
-/// IPv6 next-hop parameters, padded so that the address is word-aligned.
-#[repr(C, align(8))]
-struct ParamsV6 {
-    pad: u32,
-    params: bpf_redir_neigh,
-}
 
 /// Transmits the frame unchanged on a device.
 #[inline(always)]
@@ -70,40 +54,12 @@ pub(crate) fn redirect_peer(_pkt: Packet<'_>, ifindex: u32) -> Result<Verdict, D
     accepted(unsafe { bpf_redirect_peer(ifindex, 0) })
 }
 
-/// Transmits to a VTEP's IPv4 next hop, whose MAC address comes from the kernel's neighbour table.
+/// Transmits to a next hop, whose MAC address comes from the kernel's neighbour table.
 #[inline(always)]
-pub(crate) fn redirect_neigh_v4(pkt: Packet<'_>, vtep: &Vtep) -> Result<Verdict, DropReason> {
-    let next_hop = u32::from_ne_bytes(vtep.next_hop_v4());
-    let mut params = ParamsV4(params(AF_INET, [next_hop, 0, 0, 0]));
-    redirect_neigh(pkt, vtep.ifindex, &mut params.0)
-}
-
-/// Like `redirect_neigh_v4`, for an IPv6 next hop.
-#[inline(always)]
-pub(crate) fn redirect_neigh_v6(pkt: Packet<'_>, vtep: &Vtep) -> Result<Verdict, DropReason> {
-    let (high, low) = vtep.next_hop().halves();
-    let ([a, b, c, d, e, f, g, h], [i, j, k, l, m, n, o, p]) = (high.to_ne_bytes(), low.to_ne_bytes());
-    let next_hop = [[a, b, c, d], [e, f, g, h], [i, j, k, l], [m, n, o, p]].map(u32::from_ne_bytes);
-    let mut params = ParamsV6 { pad: 0, params: params(AF_INET6, next_hop) };
-    redirect_neigh(pkt, vtep.ifindex, &mut params.params)
-}
-
-#[inline(always)]
-const fn params(family: u32, next_hop: [u32; 4]) -> bpf_redir_neigh {
-    bpf_redir_neigh {
-        nh_family: family,
-        __bindgen_anon_1: bpf_redir_neigh__bindgen_ty_1 { ipv6_nh: next_hop },
-    }
-}
-
-#[inline(always)]
-fn redirect_neigh(
-    _pkt: Packet<'_>,
-    ifindex: u32,
-    params: &mut bpf_redir_neigh,
-) -> Result<Verdict, DropReason> {
-    // SAFETY: `params` is live during the call and its size is given.
-    accepted(unsafe { bpf_redirect_neigh(ifindex, params, size_of::<bpf_redir_neigh>() as i32, 0) })
+pub(crate) fn redirect_neigh(_pkt: Packet<'_>, via: &Via) -> Result<Verdict, DropReason> {
+    let params = core::ptr::from_ref(via).cast_mut().cast();
+    // SAFETY: `Via` starts with a `bpf_redir_neigh`, which the helper only reads.
+    accepted(unsafe { bpf_redirect_neigh(via.ifindex, params, size_of::<bpf_redir_neigh>() as i32, 0) })
 }
 
 /// The MTU of a device, if the frame or its GSO segments exceed it.

@@ -10,11 +10,12 @@ use aya_ebpf::{
 };
 use overlay_common::{
     Counter, DropReason, Ip16, MacAddr,
+    header::Eth,
     map::{
         DropKey, Fdb, FdbKey, MAX_ENDPOINTS, MAX_MEMBERS, MAX_NETS, MAX_PORTS, MAX_ROUTES, MAX_SLOTS,
         MAX_VTEPS, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Route, RouteKey, Slice,
     },
-    vxlan::Vtep,
+    vxlan::{Multipath, Vtep},
 };
 
 pub(crate) use self::{
@@ -50,6 +51,8 @@ static FDB_V4: Array<Fdb> = Array::with_max_entries(MAX_SLOTS, MMAPABLE);
 static NEIGH: HashMap<NeighKey, Neigh> = HashMap::with_max_entries(MAX_ENDPOINTS, NO_PREALLOC);
 #[map]
 static VTEPS: Array<Vtep> = Array::with_max_entries(MAX_VTEPS, 0);
+#[map]
+static MULTIPATH: HashMap<Ip16, Multipath> = HashMap::with_max_entries(MAX_VTEPS, NO_PREALLOC);
 #[map]
 static MEMBERS: HashMap<MemberKey, Member> = HashMap::with_max_entries(MAX_MEMBERS, NO_PREALLOC);
 #[map]
@@ -189,6 +192,24 @@ pub(crate) fn endpoint(network: Network<'_>, ip: Ip16) -> Option<(u64, Fdb)> {
 #[inline(always)]
 pub(crate) fn vtep(index: u32) -> Result<&'static Vtep, DropReason> {
     VTEPS.get(index).ok_or(DropReason::NoRoute)
+}
+
+/// The next hops of a VTEP that has the flag `Vtep::MULTIPATH`.
+#[inline(always)]
+pub(crate) fn multipath(vtep: &Vtep) -> Option<&'static Multipath> {
+    // The key is passed in place, which takes no stack.
+    let key = &vtep.addr;
+    // SAFETY: as in `port`. A reused element sends one frame to another of the host's next hops.
+    unsafe { MULTIPATH.get(key) }
+}
+
+/// Whether a frame with this VNI belongs to a vxlan device of the host, and not to our network with the same VNI.
+#[inline(always)]
+pub(crate) fn is_foreign_frame(vni: u32, net: &Net, eth: &Eth) -> bool {
+    let network = Network { vni, slice: &net.slice };
+    net.flags & Net::SHARED_VNI != 0
+        && fdb_word(network, eth.src.word()) == 0
+        && fdb_word(network, eth.dst.word()) == 0
 }
 
 /// Looks up a VTEP's membership of a network. The extra lookups that determine the drop reason run only on a miss.

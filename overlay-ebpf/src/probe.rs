@@ -10,6 +10,7 @@ use network_types::{
 use overlay_common::{
     DropReason, Ip16, MacAddr,
     header::{Eth, Header, Ports, ethertype, protocol},
+    mark::{self, Anchored},
     probe::{self, Probe},
     vxlan::{OuterV4, OuterV6},
 };
@@ -79,11 +80,22 @@ fn checksum_probe(pkt: Packet<'_>, outer: &Outer) -> Result<Verdict, DropReason>
     if inner_addrs == (own, outer.src) {
         send_back(pkt, outer)
     } else if inner_addrs == (outer.src, own) {
+        if pkt.at::<Eth>(outer.inner)?.dst.is_multicast() {
+            return Ok(to_anchor(pkt));
+        }
         decap::strip(pkt, outer, eth, family)?;
         Ok(Verdict::Pass)
     } else {
         Err(DropReason::UnknownVni)
     }
+}
+
+/// Passes a reflected anchor probe to the host's stack, which treats it like any packet for the anchor.
+#[inline(always)]
+fn to_anchor(mut pkt: Packet<'_>) -> Verdict {
+    pkt.set_mark(mark::ANCHOR);
+    pkt.set_priority(Anchored::Probe(pkt.ifindex()).priority());
+    Verdict::Pass
 }
 
 /// The source and destination of an inner UDP packet of the same family as its tunnel.

@@ -12,7 +12,7 @@ use network_types::{
     vxlan::VxlanHdr,
 };
 use overlay_common::{
-    DropReason, fragment,
+    DropReason, Ip16, fragment,
     header::{Eth, ethertype, protocol},
     mark::{self, VtepMark},
     vxlan,
@@ -46,12 +46,26 @@ pub(crate) fn run<const LINK: usize>(ctx: &TcContext) -> Result<Verdict, Dropped
     let Some(datagram) = to_our_port::<LINK>(&pkt) else { return Ok(Verdict::Pass) };
     // A frame that entered at a port was redirected by our program, since the host stack receives nothing from ports.
     // This covers upgrades from a version that sets no mark.
-    if maps::port(pkt.ingress_ifindex()).is_ok() {
+    if maps::port(pkt.ingress_ifindex()).is_ok() || is_transit::<LINK>(&pkt) {
         return Ok(Verdict::Pass);
     }
     match forged(&pkt, &datagram) {
         Some(vni) => Err(Dropped { vni, reason: DropReason::VxlanFromContainer }),
         None => Ok(Verdict::Pass),
+    }
+}
+
+/// Whether the host routes the packet between two other nodes. Its source must not be our VTEP, as it would be after
+/// masquerading.
+#[inline(always)]
+fn is_transit<const LINK: usize>(pkt: &Packet<'_>) -> bool {
+    let (Ok(config), device) = (maps::config(), pkt.ingress_ifindex()) else { return false };
+    if device == 0 || !config.uplinks.contains(&device) {
+        return false;
+    }
+    match pkt.copy::<Ipv4Hdr>(LINK) {
+        Some(ip) if ip.vihl >> 4 == 4 => Ip16::v4(ip.src_addr) != config.vtep_v4,
+        _ => pkt.copy::<Ipv6Hdr>(LINK).is_some_and(|ip| Ip16::v6(ip.src_addr) != config.vtep_v6),
     }
 }
 
@@ -114,8 +128,13 @@ fn forged(pkt: &Packet<'_>, datagram: &Datagram) -> Option<u32> {
     };
     // Ignore the reserved bits, as the receiver may (RFC 7348 section 5).
     let vni = vxlan::vni_of(&header);
-    if header.flags & vxlan::FLAG_VNI != 0 && maps::is_net(vni) {
-        return Some(vni);
+    if header.flags & vxlan::FLAG_VNI != 0
+        && let Some(net) = maps::net(vni)
+    {
+        match pkt.copy::<Eth>(datagram.payload + VxlanHdr::LEN) {
+            Some(eth) if maps::is_foreign_frame(vni, net, &eth) => {}
+            _ => return Some(vni),
+        }
     }
     segments::forged(pkt, datagram.payload)
 }

@@ -49,6 +49,7 @@ use crate::{
     engine::{self, Events},
     kernel::{
         datapath::bpf::OpenOptions,
+        firewall::RulesetWatch,
         netlink::watch::{Change, Watch},
     },
     path_probe::Probes,
@@ -69,11 +70,16 @@ pub fn run(paths: &Paths, config: Config) -> anyhow::Result<ExitCode> {
     runtime.block_on(serve(paths, config))
 }
 
-async fn serve(paths: &Paths, config: Config) -> anyhow::Result<ExitCode> {
-    let stop = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
+    let mut stop = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     preflight::check(&paths.pin_dir)?;
     preflight::disable_core_dumps();
     let admins = Admins::resolve(&config.api.admins)?;
+    select! {
+        result = underlay::wait_for_underlay(&paths.state_dir, &mut config) => result?,
+        _ = stop.0.recv() => return Ok(ExitCode::SUCCESS),
+        _ = stop.1.recv() => return Ok(ExitCode::SUCCESS),
+    }
     // Bind before any change, so that a second agent cannot touch what the first installed.
     let socket = ApiSocket::bind(&paths.run_dir, config.api.group.as_deref())?;
     let monitor = Monitor::bind(config.metrics.listen).await?;
@@ -150,6 +156,7 @@ async fn run_loop(
 ) {
     let mut audit = interval(AUDIT_INTERVAL);
     audit.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ruleset = RulesetWatch::start();
     loop {
         heartbeat.beat();
         let is_settling = {
@@ -164,7 +171,8 @@ async fn run_loop(
                 Some(change) => agent.lock().await.host_changed(change).await,
                 None => watch = resubscribe(agent, notify).await,
             },
-            () = probes.changed() => agent.lock().await.underlay_changed().await,
+            () = probes.changed() => agent.lock().await.probes_changed().await,
+            () = ruleset.changed() => agent.lock().await.ruleset_changed().await,
             _ = audit.tick() => {
                 let mut agent = agent.lock().await;
                 agent.audit().await;

@@ -1,11 +1,15 @@
-//! Probes the paths to remote VTEPs for reachability and path MTU. The eBPF programs of the remote node send the
+//! Probes the paths to remote VTEPs for reachability, path MTU, loss and delay. The eBPF programs of the remote node send the
 //! replies.
 //!
-//! `path` and `checksum` decide what to send and evaluate the replies, without I/O. `socket` sends and receives.
+//! `paths` and its parts decide what to send and evaluate the replies, without I/O. `socket` sends and receives.
 //! `Probes` runs the tokio task that connects them.
 
-mod checksum;
+mod check;
+mod echo;
 mod path;
+mod paths;
+#[cfg(test)]
+mod simulations;
 mod socket;
 
 use std::{
@@ -21,12 +25,16 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
-pub use self::path::{PathStatus, ProbeSpec};
+pub use self::{
+    echo::Quality,
+    path::{PathStatus, ProbeSpec},
+};
 use self::{
-    path::Paths,
+    path::Packet,
+    paths::Paths,
     socket::{Reply, Sockets},
 };
-use crate::cluster::Vteps;
+use crate::{cluster::Vteps, tables::Ifindex};
 
 /// Interval of the check for due probe rounds.
 const TICK: Duration = Duration::from_millis(100);
@@ -42,6 +50,8 @@ pub struct Probes(Arc<Shared>);
 struct Shared {
     paths: Mutex<Paths<IpAddr>>,
     own: Mutex<Option<Vteps>>,
+    /// The output devices of each multipath route. The kernel would send all probes through one.
+    multipaths: Mutex<BTreeMap<IpAddr, Vec<Ifindex>>>,
     changed: Notify,
     /// Signals that a caller is waiting for a reply.
     urgent: Notify,
@@ -54,6 +64,23 @@ impl Probes {
     pub fn set(&self, own: Vteps, specs: &BTreeMap<IpAddr, ProbeSpec>) {
         *lock(&self.0.own) = Some(own);
         lock(&self.0.paths).set(specs);
+    }
+
+    /// Sets the output devices of the multipath routes, which the echoes use in turn.
+    pub fn set_multipaths(&self, devices: BTreeMap<IpAddr, Vec<Ifindex>>) {
+        *lock(&self.0.multipaths) = devices;
+    }
+
+    /// The loss and delay on a path.
+    pub fn quality(&self, vtep: IpAddr) -> Quality {
+        lock(&self.0.paths).quality(vtep)
+    }
+
+    fn device_for(&self, vtep: IpAddr, packet: Packet) -> Option<Ifindex> {
+        let Packet::Echo(number) = packet else { return None };
+        let multipaths = lock(&self.0.multipaths);
+        let devices = multipaths.get(&vtep)?;
+        devices.get(usize::from(number).checked_rem(devices.len())?).copied()
     }
 
     /// The probe results for a path.
@@ -105,7 +132,7 @@ impl Probes {
                     sockets.ensure(*lock(&self.0.own));
                     let due = lock(&self.0.paths).round(began.elapsed());
                     for (vtep, packet) in due {
-                        sockets.send(vtep, packet);
+                        sockets.send(vtep, packet, self.device_for(vtep, packet));
                     }
                     let statuses = lock(&self.0.paths).statuses();
                     if statuses != reported {
@@ -114,7 +141,7 @@ impl Probes {
                     }
                 }
                 Reply { vtep, packet } = sockets.reply() => {
-                    lock(&self.0.paths).record_reply(vtep, packet);
+                    lock(&self.0.paths).record_reply(vtep, packet, began.elapsed());
                     self.0.replies.send_modify(|replies| *replies += 1);
                 }
             }
@@ -130,7 +157,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use tokio::{join, time::sleep};
 
-    use super::{path::Packet, *};
+    use super::*;
 
     /// Whether `reaches` returns after the given event.
     async fn is_reached(event: impl FnOnce(&Probes, IpAddr)) -> bool {
@@ -138,9 +165,13 @@ mod tests {
         let own = Vteps::of([IpAddr::from([192, 0, 2, 1])]).expect("an address");
         probes.set(
             own,
-            &[(vtep, ProbeSpec { length: 1450, supports_probes: true, probes_checksums: false })].into(),
+            &[(
+                vtep,
+                ProbeSpec { length: 1450, supports_probes: true, probes_checksums: false, has_anchor: false },
+            )]
+            .into(),
         );
-        lock(&probes.0.paths).record_reply(vtep, Packet::Mtu(1450));
+        lock(&probes.0.paths).record_reply(vtep, Packet::Mtu(1450), Duration::ZERO);
         let targets = [vtep];
         let later = async {
             sleep(TIMEOUT / 2).await;
@@ -153,7 +184,12 @@ mod tests {
     async fn removing_a_path_does_not_count_as_a_reply() {
         assert!(!is_reached(|probes, _| lock(&probes.0.paths).set(&BTreeMap::new())).await);
         assert!(
-            is_reached(|probes, vtep| lock(&probes.0.paths).record_reply(vtep, Packet::Mtu(100))).await,
+            is_reached(|probes, vtep| lock(&probes.0.paths).record_reply(
+                vtep,
+                Packet::Mtu(100),
+                Duration::ZERO
+            ))
+            .await,
             "control"
         );
     }

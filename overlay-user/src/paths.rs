@@ -9,6 +9,8 @@ pub(crate) const RUN_DIR: &str = "/run/overlay";
 
 /// The file in an agent's run directory that names the data root of its Docker engine.
 pub(crate) const ENGINE_FILE: &str = "engine";
+/// The file in the state directory with the underlay that the agent last used.
+pub(crate) const UNDERLAY_FILE: &str = "underlay.json";
 
 /// The files and directories of one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]

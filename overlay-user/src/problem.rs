@@ -138,6 +138,12 @@ problem_codes! {
     PathBlocked, "way_blocked", Degraded,
         "a node does not reply to probes over VXLAN, because of a firewall or NAT",
         "open the VXLAN port (UDP 4789 by default) between the hosts, and remove any NAT between them";
+    InputBlocked, "input_blocked", Degraded,
+        "the host's firewall drops the VXLAN packets for the anchor: ping works, but UDP GSO packets and traffic to containers that forward are lost",
+        "accept the VXLAN port (UDP 4789 by default) in this host's `INPUT` chain";
+    PacketLoss, "packet_loss", Degraded,
+        "at least 10 % of the recent probes to a node got no reply",
+        "look for a faulty or congested link on the path; `overlay node list` shows the loss";
     ChecksumOffload, "checksum_offload", Degraded,
         "a NIC computes wrong checksums inside VXLAN: ping works, TCP fails",
         "run `ethtool -K DEVICE tx off` on this host, then on the other";
@@ -161,6 +167,12 @@ problem_codes! {
     SubnetInUse, "subnet_in_use", Note,
         "a network's subnet overlaps the host's LAN, so its containers cannot reach those hosts",
         "recreate the network with a subnet that no host uses";
+    RouteConflict, "route_conflict", Degraded,
+        "a network that hosts are attached to overlaps a route of the host, so only one of the two is reachable",
+        "delete the route, or recreate the network with another subnet";
+    VniConflict, "vni_conflict", Degraded,
+        "a vxlan device of the host has the VNI and UDP port of a network",
+        "give one of them another VNI";
     MulticastGroups, "groups", Degraded,
         "a container or node joined more multicast groups than the limit",
         "join fewer groups; the groups past the limit are not delivered";
@@ -185,8 +197,8 @@ problem_codes! {
         "the nftables table `inet overlay` cannot be written",
         "see the message for the cause; until then egress and published ports do not work on this host";
     EgressBlocked, "filtered", Degraded,
-        "another firewall on the host drops the containers' egress connections",
-        "accept forwarded traffic of the `ov-*` interfaces; `overlay status` prints the rules for Docker's chain";
+        "another firewall on the host drops egress connections, or connections to published ports",
+        "accept forwarded traffic of the `ov-*` interfaces; `overlay status` prints the commands for this host's firewall";
     ForwardRules, "forward_rules", Degraded,
         "the agent cannot update its accept rules in iptables' `FORWARD` chain",
         "accept forwarded traffic of the `ov-*` interfaces yourself, and set firewall.forward_rules = false";

@@ -103,6 +103,10 @@ pub struct NodeEntry {
     pub anchors: Anchors,
     /// Whether other vxlan devices share the UDP port. Packets with an unknown VNI may be theirs.
     pub shared: bool,
+    /// Whether some network has `Net::shared_vni`.
+    pub shared_vni: bool,
+    /// The devices through which other nodes are reached. VXLAN packets that enter by one of them may be forwarded.
+    pub uplinks: BTreeSet<Ifindex>,
 }
 
 /// The fallback vxlan devices that exist: one for each address family of the node.
@@ -144,6 +148,8 @@ pub struct Net {
     pub encrypted: bool,
     /// The WireGuard device that encrypts them, if it exists.
     pub wireguard: Option<Ifindex>,
+    /// Whether a vxlan device of the host has the same VNI and UDP port.
+    pub shared_vni: bool,
     /// Its first IPv4 subnet. Most of the network's MAC addresses are derived from addresses in it.
     pub subnet: Option<Ipv4Net>,
     /// The IPv4 gateway, which is the source of ICMP "fragmentation needed" errors.

@@ -8,7 +8,7 @@ use crate::Ip16;
 map_type! {
     /// The value of `NETS`, whose key is a VNI in host order.
     pub struct Net {
-        /// Bits of `Net::ENCRYPTED`.
+        /// Bits of `Net::ENCRYPTED` and `Net::SHARED_VNI`.
         pub flags: u32,
         /// First address of the network's first IPv4 subnet, as a number in host order.
         pub subnet: u32,
@@ -29,6 +29,8 @@ map_type! {
 impl Net {
     /// Flag: the network's frames must be encrypted on the underlay.
     pub const ENCRYPTED: u32 = 1;
+    /// Flag: a vxlan device of the host has the same VNI and UDP port. Frames between unknown MAC addresses are its.
+    pub const SHARED_VNI: u32 = 2;
 
     /// A network without a subnet, without a slice and without a gateway.
     pub const fn new(flags: u32) -> Self {

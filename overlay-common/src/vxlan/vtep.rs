@@ -4,7 +4,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use network_types::{ip::Ipv4Hdr, udp::UdpHdr, vxlan::VxlanHdr};
 
-use super::{FLAG_VNI, OuterV4, OuterV6, encrypted, fold, ipv4_bytes, sum};
+use super::{FLAG_VNI, OuterV4, OuterV6, Via, encrypted, fold, ipv4_bytes, sum};
 use crate::{
     Ip16, MacAddr,
     copy::copy_words,
@@ -29,19 +29,19 @@ map_type! {
         /// The outer header without lengths, TOS, UDP source port and VNI. Its IPv4 checksum field holds the folded,
         /// uncomplemented sum of the rest of the header.
         outer: [u8; TEMPLATE],
-        /// Address of the next hop.
-        next_hop: Ip16,
         /// The VTEP's address.
         pub addr: Ip16,
         /// The node's second address, which it may also send from; zero if it has none.
         pub other: Ip16,
-        /// Interface index of the egress device, host order.
-        pub ifindex: u32,
-        /// Bits of `Vtep::ROUTED`, `Vtep::NEXT_HOP_MAC`, `Vtep::EXTERNAL`, `Vtep::V6`, `Vtep::KEYED`.
+        /// The next hop; the first one of a multipath route.
+        pub via: Via,
+        /// Bits of `Vtep::ROUTED`, `Vtep::NEXT_HOP_MAC`, `Vtep::EXTERNAL`, `Vtep::V6`, `Vtep::KEYED`,
+        /// `Vtep::MULTIPATH`.
         pub flags: u16,
         /// Path MTU for inner IP packets, host order.
         pub inner_mtu: u16,
-    } size 128, align 8
+        pad: u32,
+    } size 136, align 8
 }
 
 /// The underlay route to a VTEP.
@@ -70,20 +70,14 @@ impl Vtep {
     pub const V6: u16 = 8;
     /// Flag: WireGuard has a key for it.
     pub const KEYED: u16 = 16;
+    /// Flag: the route has several next hops, which are in `MULTIPATH`.
+    pub const MULTIPATH: u16 = 32;
     /// An unused array entry.
     pub const EMPTY: Self = Self::unrouted(Ip16::ZERO);
 
     /// A VTEP without a route: frames to it are dropped.
     pub const fn unrouted(addr: Ip16) -> Self {
-        Self {
-            outer: [0; TEMPLATE],
-            next_hop: Ip16::ZERO,
-            addr,
-            other: Ip16::ZERO,
-            ifindex: 0,
-            flags: 0,
-            inner_mtu: 0,
-        }
+        Self { outer: [0; TEMPLATE], addr, other: Ip16::ZERO, via: Via::NONE, pad: 0, flags: 0, inner_mtu: 0 }
     }
 
     /// A VTEP over IPv4; `udp_port` in host order.
@@ -124,8 +118,7 @@ impl Vtep {
     /// A VTEP with a route, and only the Ethernet header of its template filled in.
     fn routed(addr: Ip16, ethertype: [u8; 2], route: Route) -> Self {
         let mut vtep = Self {
-            next_hop: route.next_hop.into(),
-            ifindex: route.ifindex,
+            via: Via::new(route.ifindex, route.next_hop),
             flags: Self::ROUTED,
             inner_mtu: route.inner_mtu,
             ..Self::unrouted(addr)
@@ -137,19 +130,6 @@ impl Vtep {
         vtep.outer[6..12].copy_from_slice(&route.src_mac.octets());
         vtep.outer[12..14].copy_from_slice(&ethertype);
         vtep
-    }
-
-    /// The next hop's IPv4 address in network order.
-    #[inline(always)]
-    pub const fn next_hop_v4(&self) -> [u8; 4] {
-        let ip = self.next_hop.octets();
-        [ip[12], ip[13], ip[14], ip[15]]
-    }
-
-    /// The next hop's address.
-    #[inline(always)]
-    pub const fn next_hop(&self) -> Ip16 {
-        self.next_hop
     }
 
     /// Source and destination MAC addresses of the outer header.
@@ -301,7 +281,7 @@ mod tests {
         let (local, remote) = ("fd88::1".parse().expect("IPv6"), "fd88::2".parse().expect("IPv6"));
         let vtep = Vtep::v6(local, remote, 4789, route("fe80::1"));
         assert!(vtep.is_v6() && vtep.is_routed());
-        assert_eq!(vtep.next_hop(), Ip16::v6("fe80::1".parse::<Ipv6Addr>().expect("IPv6").octets()));
+        assert_eq!(vtep.via.addr(), route("fe80::1").next_hop);
         let outer =
             vtep.outer_v6(Inner { vni: 0x0012_3456, len: 98, tos: 0xb9, port: 50_000_u16.to_be_bytes() });
         assert_eq!((outer.eth.src, outer.eth.dst), (SRC_MAC, DST_MAC));

@@ -6,9 +6,10 @@ use network_types::{
 };
 use overlay_common::{
     Counter, DropReason, MacAddr, Vni, copy,
-    header::{Eth, ethertype, protocol},
+    header::{Eth, Header as _, ethertype, protocol},
     map::{Fdb, Member, NodeConfig},
-    mark,
+    mark::{self, Anchored},
+    vxlan::{self, OuterV4, OuterV6},
 };
 
 use crate::{
@@ -39,6 +40,8 @@ pub(super) const REPLICATE: Outcome = -5;
 pub(super) const FLOOD_REQUEST: Outcome = -6;
 /// The frame is a path probe, whose outer headers are in `Context::outer`.
 pub(super) const PROBE: Outcome = -7;
+/// The frame is not another vxlan device's.
+const NOT_FOREIGN: Outcome = -8;
 
 /// Decides about a frame from the underlay device. `Context::hop` gets the VNI to count it under.
 #[unsafe(export_name = "receive_plain")]
@@ -52,6 +55,29 @@ pub(super) extern "C" fn plain(skb: Skb) -> Outcome {
 #[inline(never)]
 pub(super) extern "C" fn decrypted(skb: Skb) -> Outcome {
     stage::run(skb, receive::<true>)
+}
+
+/// Returns `PASS` for the frames of a vxlan device that has the VNI of one of our networks, and else `NOT_FOREIGN`.
+///
+/// The other headers need no check: whatever else looks like such a frame is the host's traffic too.
+#[unsafe(export_name = "receive_shared_vni")]
+#[inline(never)]
+pub(super) extern "C" fn shared_vni(skb: Skb) -> Outcome {
+    stage::run(skb, |pkt, _| {
+        let inner = match pkt.copy::<Eth>(0) {
+            Some(eth) if eth.ethertype == ethertype::IPV6 => OuterV6::LEN,
+            _ => OuterV4::LEN,
+        };
+        let (Some(header), Some(eth)) = (pkt.copy::<VxlanHdr>(inner - VxlanHdr::LEN), pkt.copy::<Eth>(inner))
+        else {
+            return Ok(NOT_FOREIGN);
+        };
+        let vni = vxlan::vni_of(&header);
+        Ok(match maps::net(vni) {
+            Some(net) if maps::is_foreign_frame(vni, net, &eth) => PASS,
+            _ => NOT_FOREIGN,
+        })
+    })
 }
 
 /// Handles a path probe. Returns `PASS` or `REDIRECTED`.
@@ -202,7 +228,7 @@ fn to_anchor(pkt: Packet<'_>, outer: &Outer, family: Family) -> Result<Outcome, 
     let pkt = pkt.store(outer.inner - 4, [a, b])?;
     let mut pkt = pkt.store(outer.inner - 2, [c, 0])?;
     pkt.set_mark(mark::ANCHOR);
-    pkt.set_priority(outer.vni);
+    pkt.set_priority(Anchored::Frame(outer.vni).priority());
     maps::count(Counter::ToAnchor);
     Ok(PASS)
 }

@@ -249,7 +249,7 @@ impl Control for Handle {
     async fn nodes(&self) -> ApiResult<Vec<NodeInfo>> {
         let members = self.engine().await.members().await.unwrap_or_default();
         let agent = self.agent.lock().await;
-        Ok(report::nodes(&agent.state, &members, &agent.health))
+        Ok(report::nodes(&agent.state, &members, agent.underlay.probes(), &agent.health))
     }
 
     async fn node_keys(&self) -> ApiResult<Vec<NodeKey>> {

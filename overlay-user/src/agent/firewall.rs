@@ -2,7 +2,7 @@
 //!
 //! The datapath allows egress through the host only while this table is installed.
 
-mod egress;
+mod blocked;
 mod forwarding;
 pub(super) mod ports;
 mod rules;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 pub(super) use self::forwarding::check_forwarding;
 use self::{
-    egress::EgressMonitor,
+    blocked::ForwardMonitor,
     ports::{HostPorts, ReservedPorts, service_port},
 };
 use super::{endpoints::Bindings, health::Health, reconciler::Findings};
@@ -20,7 +20,7 @@ use crate::{
     cluster::{Cluster, Network, NodePort, Published},
     config::{Config, EgressSection, FirewallSection},
     kernel::{
-        firewall::{self, FirewallError, Interface, RuleChange, Rules},
+        firewall::{self, FirewallError, Interface, RuleChange, Rules, Standby},
         netlink::sysctl,
     },
     problem::ProblemCode,
@@ -37,7 +37,10 @@ pub(super) struct Firewall {
     applied: Option<Rules>,
     /// The nftables generation at which the table was last found to match `applied`.
     verified_generation: Option<u32>,
-    egress: EgressMonitor,
+    standby: Standby,
+    monitor: ForwardMonitor,
+    /// The nftables generation at the last `check_forwarded`.
+    monitored_generation: Option<u32>,
     ports: HostPorts,
 }
 
@@ -49,7 +52,9 @@ impl Firewall {
             vxlan_port: reserved.vxlan,
             applied: None,
             verified_generation: None,
-            egress: EgressMonitor::default(),
+            standby: Standby::default(),
+            monitor: ForwardMonitor::default(),
+            monitored_generation: None,
             ports: HostPorts::new(reserved),
         }
     }
@@ -73,6 +78,14 @@ impl Firewall {
     /// Whether the desired rules or ports changed since the last `ensure`.
     pub(super) fn is_outdated(&self, state: &State, bindings: &Bindings) -> bool {
         self.ports.has_new(state) || self.applied.as_ref() != Some(&self.desired_rules(state, bindings))
+    }
+
+    /// Whether there are rules, and the ruleset has changed since they were last verified.
+    pub(super) fn needs_check(&self) -> bool {
+        self.applied.as_ref().is_some_and(|rules| *rules != Rules::default())
+            && self
+                .verified_generation
+                .is_some_and(|verified| firewall::generation().ok() != Some(Some(verified)))
     }
 
     /// Reserves the published ports and installs or repairs the table. Returns whether egress opened or closed, in
@@ -129,12 +142,20 @@ impl Firewall {
     fn install(&mut self, rules: &Rules, is_unchanged: bool) -> Result<bool, FirewallError> {
         let (verified, current) = (self.verified_generation.take(), firewall::generation()?);
         let is_verified = is_unchanged && current.is_some() && verified == current;
-        if !is_verified && firewall::installed()? != rules.fingerprint() {
+        let is_outdated = !is_verified && firewall::installed()? != rules.fingerprint();
+        if is_outdated {
             firewall::install(rules)?;
-            return Ok(is_unchanged);
         }
-        self.verified_generation = current;
-        Ok(false)
+        let writes_standby = !is_unchanged || is_outdated;
+        let wrote_standby = writes_standby
+            && self.standby.sync(rules).unwrap_or_else(|error| {
+                tracing::warn!(%error, "a firewall reload will break open egress and published connections");
+                false
+            });
+        // Each of our own batches takes one generation.
+        let writes = u32::from(is_outdated) + u32::from(wrote_standby);
+        self.verified_generation = current.map(|generation| generation.wrapping_add(writes));
+        Ok(is_outdated && is_unchanged)
     }
 
     /// Keeps our rules in iptables' `FORWARD` chain. With the setting off, only removes those of a previous agent.
@@ -158,13 +179,15 @@ impl Firewall {
         }
     }
 
-    /// Reports egress connections that another firewall on this host drops.
-    pub(super) fn check_egress(&mut self, health: &mut Health) {
-        let rules =
-            self.applied.as_ref().filter(|rules| rules.interfaces.iter().any(|interface| interface.egress));
+    /// Reports the connections that another firewall on this host drops.
+    pub(super) fn check_forwarded(&mut self, health: &mut Health) {
+        let rules = self.applied.as_ref().filter(|rules| !rules.interfaces.is_empty());
         // `ensure` reports a table that cannot be read.
-        let counters = rules.and_then(|rules| firewall::egress_stats(rules).ok()).unwrap_or_default();
-        health.update(ProblemCode::EgressBlocked, self.egress.update(counters, self.config.forward_rules));
+        let counters = rules.and_then(|rules| firewall::forward_stats(rules).ok()).unwrap_or_default();
+        let generation = rules.and_then(|_| firewall::generation().ok().flatten());
+        self.monitor
+            .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
+        health.update(ProblemCode::EgressBlocked, self.monitor.problem(firewall::other_firewalls));
     }
 
     /// Fails if a network needs a host interface, and that interface or its rules are not in place yet.

@@ -53,6 +53,7 @@ pub(super) fn state_with(more: &str) -> State {
         xdp: false,
         anchors: Anchors::default(),
         shared: false,
+        foreign_vnis: [].into(),
         wireguard: WireguardDevices::default(),
     }));
     state

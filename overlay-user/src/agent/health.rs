@@ -46,7 +46,10 @@ impl Health {
         if self.problem(problem.code).is_none_or(|known| known.message != problem.message) {
             tracing::error!("{}", problem.message);
             self.clear(problem.code);
-            self.problems.push(problem);
+        }
+        match self.problems.iter_mut().find(|known| known.code == problem.code) {
+            Some(known) => *known = problem,
+            None => self.problems.push(problem),
         }
     }
 

@@ -1,11 +1,20 @@
 //! The underlay: its device, addresses and next hops, the anchor devices, and the paths to other nodes.
 
 mod anchor;
+mod conflicts;
 mod paths;
+mod saved;
+
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-pub(super) use self::paths::{ping, ping_target};
+use self::saved::Saved;
+pub(super) use self::{
+    conflicts::{check_vni, route_conflict},
+    paths::{ping, ping_target},
+    saved::wait_for_underlay,
+};
 use super::reconciler::Findings;
 use crate::{
     cluster::Vteps,
@@ -21,31 +30,42 @@ pub(super) struct UnderlayManager {
     select: UnderlaySelect,
     /// Whether the VTEP address was detected and not configured. Such a VTEP follows the device's address.
     follows_address: bool,
+    /// The name of the device in `Underlay::ifindex`.
     device_name: String,
+    /// The underlay as it is in the state directory.
+    saved: Saved,
+    state_dir: PathBuf,
     /// The device's addresses at startup.
     initial_vteps: Vteps,
     mode: UnderlayMode,
     vxlan: VxlanSection,
     /// Whether other VXLAN devices use our UDP port.
     is_port_shared: bool,
+    /// Whether the host's routes may have changed since `check_routes` read them.
+    pub(super) has_new_routes: bool,
     probes: Probes,
 }
 
 impl UnderlayManager {
     /// Finds the underlay device and checks that it supports the configured mode.
-    pub(super) async fn open(config: &Config, host: &Host) -> anyhow::Result<Self> {
+    pub(super) async fn open(state_dir: &Path, config: &Config, host: &Host) -> anyhow::Result<Self> {
         let select = match (&config.node.underlay, config.node.vteps) {
             (Some(name), _) => UnderlaySelect::Device(name.clone()),
             (None, Some(vteps)) => UnderlaySelect::Addresses(vteps),
             (None, None) => anyhow::bail!("node: neither underlay nor vtep is set; set one of them"),
         };
         let link = host.underlay_link(&select, None).await?;
-        host.uses_xdp(config.node.underlay_mode, link.ifindex).await?;
+        if !link.only_holds_addresses {
+            host.uses_xdp(config.node.underlay_mode, link.ifindex).await?;
+        }
         let links = host.links().await.context("cannot list the network devices")?;
         Ok(Self {
             select,
             follows_address: config.node.vtep_is_detected,
-            device_name: link.name,
+            device_name: link.name.clone(),
+            saved: Saved { device: link.name, vtep: link.vteps.first() },
+            state_dir: state_dir.to_owned(),
+            has_new_routes: true,
             initial_vteps: link.vteps,
             mode: config.node.underlay_mode,
             vxlan: config.vxlan.clone(),
@@ -75,10 +95,10 @@ impl UnderlayManager {
     pub(super) async fn read(&mut self, state: &State, host: &mut Host) -> Result<Underlay, UnderlayError> {
         let declared = state.own_node().map(|node| node.vteps);
         let remote = |own| state.destination_vteps(own);
-        let mut found = host.underlay(&self.select, declared, remote).await;
+        let mut found = host.underlay(&self.select, declared, self.vxlan.port, remote).await;
         if self.follows_address && matches!(found, Err(UnderlayError::AddressMissing(_))) {
-            self.select = UnderlaySelect::Device(self.device_name.clone());
-            found = host.underlay(&self.select, declared, remote).await;
+            self.select = UnderlaySelect::Device(self.saved.device.clone());
+            found = host.underlay(&self.select, declared, self.vxlan.port, remote).await;
         }
         let mut underlay = found?;
         underlay.xdp = host.uses_xdp(self.mode, underlay.ifindex).await?;
@@ -93,10 +113,18 @@ impl UnderlayManager {
         host: &Host,
         engine: &dyn Engine,
     ) {
+        self.is_port_shared |= !underlay.foreign_vnis.is_empty();
         underlay.shared = self.is_port_shared;
         self.probe_paths(underlay, state, engine).await;
         if let Ok(Some(link)) = host.link(underlay.ifindex).await {
             self.device_name = link.name;
+        }
+        let previous = state.underlay().map(|previous| (previous.vteps, previous.ifindex));
+        if previous != Some((underlay.vteps, underlay.ifindex))
+            && let Ok(link) = host.underlay_link(&self.select, Some(underlay.vteps)).await
+        {
+            self.saved = Saved { device: link.name, vtep: underlay.vteps.first() };
+            self.saved.save(&self.state_dir);
         }
     }
 }

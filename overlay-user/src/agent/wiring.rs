@@ -64,7 +64,7 @@ impl Agent {
         options: OpenOptions,
     ) -> anyhow::Result<Self> {
         let host = Host::open().context("cannot read the network configuration")?;
-        let underlay = UnderlayManager::open(config, &host).await?;
+        let underlay = UnderlayManager::open(&paths.state_dir, config, &host).await?;
         let pair = preflight::device_type(config.node.endpoints, &host).await?;
         let endpoints = Endpoints::open(&paths.state_dir, pair);
         let reconciler = Reconciler::new(Bpf::open(&paths.pin_dir, options)?)?;
@@ -161,13 +161,14 @@ impl Agent {
             self.sync_host_routes().await;
             self.host_routes.scan_retired(self.reconciler.datapath.connections());
         }
-        self.firewall.check_egress(&mut self.health);
+        self.firewall.check_forwarded(&mut self.health);
         self.advance_encryption().await;
         self.endpoints.retry_save();
         self.endpoints.check_saved(&mut self.health);
         self.sync_mtus().await;
         self.sync_node_name().await;
-        self.underlay.check_paths(&self.state, &*self.engine, &mut self.health).await;
+        self.check_paths().await;
+        self.underlay.check_routes(&self.state, &mut self.health);
         self.check_connections();
         self.check_engine().await;
         self.record_nodes().await;
@@ -187,6 +188,23 @@ impl Agent {
         self.endpoints
             .sync_mtus(&self.state, &self.host, &mut self.reconciler.findings, &mut self.health)
             .await;
+    }
+
+    /// Applies and reports new probe results.
+    pub(super) async fn probes_changed(&mut self) {
+        self.underlay_changed().await;
+        self.check_paths().await;
+    }
+
+    async fn check_paths(&mut self) {
+        self.underlay.check_paths(&self.state, &*self.engine, &mut self.health).await;
+    }
+
+    /// Repairs the firewall rules at once after another process changed the ruleset.
+    pub(super) async fn ruleset_changed(&mut self) {
+        if self.firewall.needs_check() {
+            self.ensure_firewall().await;
+        }
     }
 
     /// Rereads the underlay and syncs if it changed. Runs whenever a device appears or disappears.

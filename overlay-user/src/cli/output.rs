@@ -142,10 +142,11 @@ pub(super) fn nodes(nodes: &[NodeInfo]) -> String {
             text(node.mtu.as_ref()),
             text(node.version.as_ref()),
             text(node.changed.map(time::utc).as_ref()),
+            text(node.loss_percent.map(|percent| format!("{percent}%")).as_ref()),
         ]
     });
     table(
-        ["NAME", "VTEP", "KIND", "STATE", "ENDPOINTS", "RTT", "MTU", "VERSION", "CHANGED"],
+        ["NAME", "VTEP", "KIND", "STATE", "ENDPOINTS", "RTT", "MTU", "VERSION", "CHANGED", "LOSS"],
         rows,
         "no nodes",
     )

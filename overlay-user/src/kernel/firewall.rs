@@ -1,5 +1,5 @@
 //! The host firewall rules for container egress and published ports. They live in the nftables table `inet
-//! overlay`, except for those of `forward_rules`.
+//! overlay`, except for those of `forward_rules` and `standby`.
 //!
 //! A packet that our rules accept still traverses the administrator's chains, and a drop in any chain is final
 //! (`nf_hook_slow`). So these rules never override the administrator's.
@@ -18,11 +18,14 @@ mod batch;
 mod canonical;
 mod chains;
 mod conntrack;
-mod egress_stats;
 mod forward_rules;
+mod forward_stats;
 mod marks;
 mod nat;
+mod others;
 mod rule;
+mod standby;
+mod watch;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::batch::decode_digest;
@@ -33,10 +36,16 @@ use self::{
 };
 pub use self::{
     conntrack::{RuleChange, flush_udp_conntrack},
-    egress_stats::{EgressStats, egress_stats},
     forward_rules::sync_forward_rules,
+    forward_stats::{ForwardStats, Traffic, forward_stats},
+    others::{OtherFirewall, other_firewalls},
+    standby::Standby,
+    watch::RulesetWatch,
 };
 use crate::cluster::{NodePort, Protocol};
+
+/// The prefix of the host's interfaces in our networks.
+pub const OWN_DEVICES: &str = "ov-";
 
 /// The desired firewall configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -164,7 +173,7 @@ impl Rules {
 
     fn contents(&self) -> Option<Contents> {
         let chains = chains(self);
-        (!chains.is_empty()).then(|| Contents::new(chains))
+        (!chains.is_empty()).then(|| Contents::new(batch::TABLE, chains))
     }
 }
 

@@ -8,29 +8,30 @@ pub(crate) mod container;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod ethtool;
+pub mod foreign_routes;
 pub(super) mod generic;
 pub mod headroom;
 pub mod host_routes;
 pub mod links;
+mod neighbours;
 mod nics;
-pub mod routes;
+mod routes;
 pub(crate) mod shaping;
 pub mod socket;
 pub mod sysctl;
 pub(crate) mod tc;
+mod underlay;
 pub mod veth;
 pub mod watch;
 pub mod wireguard;
 mod xdp;
 
 use crate::{cluster::Vteps, tables::Ifindex};
-use routes::{NeighbourKey, Route};
+use neighbours::NeighbourKey;
 use rustix::net::{AddressFamily, SocketType};
 use socket::{Rtnl, RtnlError};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeSet, net::IpAddr};
+use underlay::RouteCache;
 
 /// The network configuration of the agent's own namespace.
 #[derive(Debug)]
@@ -40,8 +41,9 @@ pub struct Host {
     managed: BTreeSet<NeighbourKey>,
     /// The neighbours in `managed` that another process has deleted or changed.
     lost: BTreeSet<NeighbourKey>,
-    /// Cached routes to the VTEPs of a large cluster, valid until a route changes.
-    routes: BTreeMap<IpAddr, Route>,
+    routes: RouteCache,
+    /// The uplink that last stood in for a device that only holds the VTEP address.
+    stand_in: Option<Ifindex>,
 }
 
 impl Host {
@@ -53,7 +55,13 @@ impl Host {
     }
 
     fn with_socket(rtnl: Rtnl) -> Self {
-        Self { rtnl, managed: BTreeSet::new(), lost: BTreeSet::new(), routes: BTreeMap::new() }
+        Self {
+            rtnl,
+            managed: BTreeSet::new(),
+            lost: BTreeSet::new(),
+            routes: RouteCache::default(),
+            stand_in: None,
+        }
     }
 }
 
@@ -108,6 +116,14 @@ pub enum UnderlayError {
     /// The device carries neither Ethernet frames nor bare IP packets.
     #[error("underlay device {name:?} cannot reach other hosts; set node.underlay to a device that can")]
     UnusableType {
+        /// The name of the device.
+        name: String,
+    },
+    /// The device only holds the VTEP address, and no other device is up.
+    #[error(
+        "the VTEP address is on {name:?}, and no device that reaches other hosts is up; set an uplink up"
+    )]
+    NoUplink {
         /// The name of the device.
         name: String,
     },

@@ -13,7 +13,7 @@ use nix::{
 };
 use overlay_common::{
     Vni,
-    header::{Eth, Header as _},
+    header::{Eth, Header as _, ethertype, protocol},
     mark,
     probe::Probe,
     vxlan,
@@ -23,8 +23,8 @@ use rustix::net::sockopt::{
 };
 use tokio::{net::UdpSocket, select};
 
-use super::path::Packet;
-use crate::cluster::Vteps;
+use super::path::{MIN_LENGTH, Packet};
+use crate::{cluster::Vteps, tables::Ifindex};
 
 /// `UDP_NO_CHECK6_RX`: accept IPv6 datagrams with a zero UDP checksum (RFC 6935).
 const UDP_NO_CHECK6_RX: libc::c_int = 102;
@@ -52,6 +52,28 @@ setsockopt_impl!(
 struct NoCheckV6;
 setsockopt_impl!(NoCheckV6, libc::IPPROTO_UDP, UDP_NO_CHECK6_RX, bool, nix::sys::socket::sockopt::SetBool);
 
+/// `IP_UNICAST_IF` and `IPV6_UNICAST_IF`: the output device, in network order. Unlike `SO_BINDTODEVICE`, they do not
+/// restrict receiving.
+#[derive(Clone, Copy, Debug)]
+struct UnicastIf;
+setsockopt_impl!(
+    UnicastIf,
+    libc::IPPROTO_IP,
+    libc::IP_UNICAST_IF,
+    u32,
+    nix::sys::socket::sockopt::SetStruct<'_, u32>
+);
+
+#[derive(Clone, Copy, Debug)]
+struct UnicastIfV6;
+setsockopt_impl!(
+    UnicastIfV6,
+    libc::IPPROTO_IPV6,
+    libc::IPV6_UNICAST_IF,
+    u32,
+    nix::sys::socket::sockopt::SetStruct<'_, u32>
+);
+
 /// A probe reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reply {
@@ -64,7 +86,7 @@ pub(super) struct Reply {
 pub(super) struct Sockets {
     port: u16,
     own: Option<Vteps>,
-    /// For MTU probes, which are complete VXLAN packets.
+    /// For the probes that are complete VXLAN packets.
     frames: Pair,
     /// For checksum probes, which `to_underlay` encapsulates.
     datagrams: Pair,
@@ -88,51 +110,99 @@ impl Sockets {
         self.datagrams.ensure(own, open_checksum_socket);
     }
 
-    /// Sends a probe.
-    pub(super) fn send(&self, vtep: IpAddr, packet: Packet) {
+    /// Sends a probe, through `device` or else by the kernel's choice.
+    pub(super) fn send(&self, vtep: IpAddr, packet: Packet, device: Option<Ifindex>) {
         let pair = if packet == Packet::Checksum { &self.datagrams } else { &self.frames };
         let Some(socket) = pair.for_vtep(vtep) else { return };
         let Ok(own) = socket.local_addr() else { return };
-        let number = self.number(vtep, packet);
+        let (number, to) = (self.number(vtep, packet), SocketAddr::new(vtep, self.port));
         let datagram = match packet {
-            Packet::Mtu(length) => frame(own.port(), number, length),
+            Packet::Mtu(length) => frame(Probe::new(own.port(), number), length),
+            Packet::Echo(_) => frame(Probe::new(own.port(), number), MIN_LENGTH),
+            Packet::Anchor => anchor_frame(to, own, &frame(Probe::new(own.port(), number).reply(), 0)),
             Packet::Checksum => number.to_be_bytes().into(),
         };
+        let set_device = |ifindex: u32| match vtep {
+            _ if device.is_none() => Ok(()),
+            IpAddr::V4(_) => setsockopt(socket, UnicastIf, &ifindex.to_be()),
+            IpAddr::V6(_) => setsockopt(socket, UnicastIfV6, &ifindex.to_be()),
+        };
         // A probe that the device rejects counts as lost.
-        let _lost = socket.try_send_to(&datagram, SocketAddr::new(vtep, self.port));
+        let _lost =
+            set_device(device.map_or(0, |device| device.0)).map(|()| socket.try_send_to(&datagram, to));
+        let _cannot_fail = set_device(0);
     }
 
     /// Waits for a valid reply.
     pub(super) async fn reply(&self) -> Reply {
         loop {
-            let (number, reply) = select! {
+            let (number, vtep) = select! {
                 (start, vtep) = self.frames.receive::<{ VXLAN + Probe::LEN }>() => {
-                    let number = start.get(VXLAN..).and_then(Probe::parse_reply).map(|probe| probe.number());
-                    (number, Reply { vtep, packet: Packet::Mtu(number.unwrap_or(0) as u16) })
+                    (start.get(VXLAN..).and_then(Probe::parse_reply).map_or(0, |probe| probe.number()), vtep)
                 }
-                (number, vtep) = self.datagrams.receive() => {
-                    (Some(u64::from_be_bytes(number)), Reply { vtep, packet: Packet::Checksum })
-                }
+                (number, vtep) = self.datagrams.receive() => (u64::from_be_bytes(number), vtep),
             };
-            if number == Some(self.number(reply.vtep, reply.packet)) {
-                return reply;
+            let value = number as u16;
+            let kinds = [Packet::Echo(value), Packet::Mtu(value), Packet::Checksum, Packet::Anchor];
+            if let Some(packet) = kinds.into_iter().find(|packet| self.number(vtep, *packet) == number) {
+                return Reply { vtep, packet };
             }
         }
     }
 
-    /// The number of a probe: its length, and a keyed hash of the probe and the VTEP.
+    /// The number of a probe: its length or serial number, and a keyed hash of the probe and the VTEP.
     fn number(&self, vtep: IpAddr, packet: Packet) -> u64 {
-        let length = if let Packet::Mtu(length) = packet { length } else { 0 };
-        self.secret.hash_one((vtep, packet)) << 16 | u64::from(length)
+        let value = if let Packet::Mtu(value) | Packet::Echo(value) = packet { value } else { 0 };
+        self.secret.hash_one((vtep, packet)) << 16 | u64::from(value)
     }
 }
 
-/// Builds a VXLAN probe whose inner packet has the given length.
-fn frame(port: u16, number: u64, length: u16) -> Vec<u8> {
+fn vxlan_header() -> Vec<u8> {
     let [_, a, b, c] = Vni::ANCHOR.to_be_bytes();
-    let mut datagram = vec![vxlan::FLAG_VNI, 0, 0, 0, a, b, c, 0];
-    datagram.extend(Probe::new(port, number).to_bytes());
+    vec![vxlan::FLAG_VNI, 0, 0, 0, a, b, c, 0]
+}
+
+/// Builds a VXLAN probe whose inner packet has the given length.
+fn frame(probe: Probe, length: u16) -> Vec<u8> {
+    let mut datagram = vxlan_header();
+    datagram.extend(probe.to_bytes());
     datagram.resize((VXLAN + Eth::LEN + usize::from(length)).max(datagram.len()), 0);
+    datagram
+}
+
+/// Builds an anchor probe: a broadcast frame with a datagram `from` the other node `to` our socket.
+fn anchor_frame(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Vec<u8> {
+    const TTL: u8 = 64;
+    let length = payload.len() as u16 + 8;
+    let mut datagram = vxlan_header();
+    datagram.extend([[0xff; 6], [2, 0, 0, 0, 0, 0]].concat());
+    match (from.ip(), to.ip()) {
+        (IpAddr::V6(from), IpAddr::V6(to)) => {
+            let [high, low] = length.to_be_bytes();
+            datagram.extend(ethertype::IPV6.into_iter().chain([
+                0x60,
+                0,
+                0,
+                0,
+                high,
+                low,
+                protocol::UDP,
+                TTL,
+            ]));
+            datagram.extend([from.octets(), to.octets()].concat());
+        }
+        (IpAddr::V4(from), IpAddr::V4(to)) => {
+            let [high, low] = (length + 20).to_be_bytes();
+            let start = [0x45, 0, high, low, 0, 0, 0, 0, TTL, protocol::UDP, 0, 0];
+            let mut ip = [&start[..], &from.octets(), &to.octets()].concat();
+            let sum = ip.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1])).sum();
+            ip[10..12].copy_from_slice(&(!vxlan::fold(sum)).to_be_bytes());
+            datagram.extend(ethertype::IPV4.into_iter().chain(ip));
+        }
+        _ => {}
+    }
+    datagram.extend([from.port(), to.port(), length, 0].map(u16::to_be_bytes).concat());
+    datagram.extend(payload);
     datagram
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_common::MacAddr;
+use overlay_common::{MacAddr, Vni};
 
 use crate::{
     cluster::{Cluster, EndpointChanges, EndpointId, ServiceChanges, SourceError, Vteps},
@@ -66,11 +66,11 @@ impl PortPeer {
 /// The device that carries the outer packets, and the next hops to the other VTEPs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Underlay {
-    /// The device.
+    /// The device that has the VTEP addresses. If that is `lo` or a dummy device, the uplink with the smallest MTU.
     pub ifindex: Ifindex,
     /// Its MAC address; zero if it has none.
     pub mac: MacAddr,
-    /// Its addresses that are this node's VTEP.
+    /// This node's VTEP addresses.
     pub vteps: Vteps,
     /// Its MTU.
     pub mtu: u16,
@@ -88,6 +88,8 @@ pub struct Underlay {
     pub anchors: Anchors,
     /// Whether other vxlan devices listen on our UDP port.
     pub shared: bool,
+    /// The names of those devices in this namespace, by VNI.
+    pub foreign_vnis: BTreeMap<Vni, String>,
     /// Our WireGuard devices, while a network needs them.
     pub wireguard: WireguardDevices,
 }
@@ -114,4 +116,14 @@ pub struct NextHop {
     pub source_mac: MacAddr,
     /// The path MTU for inner IP packets.
     pub inner_mtu: u16,
+    /// For a multipath route, the device and gateway of every next hop, repeated by weight. The fields above describe the
+    /// first.
+    pub multipath: Vec<(Ifindex, IpAddr)>,
+}
+
+impl NextHop {
+    /// The output devices, possibly with repetitions.
+    pub fn devices(&self) -> impl Iterator<Item = Ifindex> {
+        std::iter::once(self.ifindex).chain(self.multipath.iter().skip(1).map(|(device, _)| *device))
+    }
 }

@@ -107,6 +107,7 @@ pub fn tables(text: &str) -> Result<Tables> {
         mac: Some(OUTER_DST),
         source_mac: OUTER_SRC,
         inner_mtu: 1450,
+        multipath: Vec::new(),
     };
     let next_hops: BTreeMap<_, _> = (0..NODES).map(|node| (vtep(node).into(), hop(node))).collect();
     let underlay = Underlay {
@@ -121,6 +122,7 @@ pub fn tables(text: &str) -> Result<Tables> {
         xdp: false,
         anchors: Anchors::default(),
         shared: false,
+        foreign_vnis: [].into(),
         wireguard: WireguardDevices::default(),
     };
     state.apply(Event::Underlay(underlay));

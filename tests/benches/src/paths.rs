@@ -171,7 +171,7 @@ pub const OURS: [Path; 17] = [
     ),
     Path {
         program: "from_anchor",
-        mark_and_priority: (mark::ANCHOR, VNI),
+        mark_and_priority: (mark::ANCHOR, mark::Anchored::Frame(VNI).priority()),
         ..from_underlay("IPv4 UDP delivered", |src, _| frames::udp_v4(src, &local_endpoint()), Keys::All)
     },
     to_underlay("overlay VXLAN", mark::to_vtep(0)),

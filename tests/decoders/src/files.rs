@@ -303,6 +303,7 @@ fn check_tables(cluster: Cluster) {
         xdp: false,
         anchors: Anchors::default(),
         shared: false,
+        foreign_vnis: [].into(),
         wireguard: WireguardDevices::default(),
     }));
     for (id, index) in endpoints.into_iter().zip(10..) {

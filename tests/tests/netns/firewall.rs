@@ -342,7 +342,7 @@ fn connections_dropped_by_another_chain_count_as_started_but_not_forwarded() {
     let site = Site::new("fwdrops");
     let rules = Rules { interfaces: vec![network_rules(BLUE, true, None)], translations: vec![] };
     let count = || {
-        let outcomes = site.host.enter(|| firewall::egress_stats(&rules)).expect("inside").expect("read");
+        let outcomes = site.host.enter(|| firewall::forward_stats(&rules)).expect("inside").expect("read");
         outcomes.iter().map(|outcome| (outcome.attempted, outcome.forwarded)).collect::<Vec<_>>()
     };
     let at_outside = addresses(OUTSIDE, PEER);

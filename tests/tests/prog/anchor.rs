@@ -51,7 +51,7 @@ fn outer_udp(frame: &[u8]) -> usize {
 fn assert_passed_to_anchor(outcome: &Outcome, frame: &[u8]) {
     let counted = BTreeMap::from([(Event::Count(Counter::ToAnchor.name()), 1)]);
     assert_eq!((outcome.verdict, &outcome.deltas), (Verdict::Pass, &counted));
-    assert_eq!((outcome.mark, outcome.priority), (mark::ANCHOR, VNI));
+    assert_eq!((outcome.mark, outcome.priority), (mark::ANCHOR, mark::Anchored::Frame(VNI).priority()));
     let (mut expected, udp) = (frame.to_vec(), outer_udp(frame));
     expected[udp + 6..udp + 8].fill(0);
     expected[udp + 12..udp + 16].copy_from_slice(&(Vni::ANCHOR << 8).to_be_bytes());
@@ -146,7 +146,7 @@ fn packet_is_dropped_without_an_anchor_for_its_family() {
 }
 
 #[test]
-fn frame_from_the_anchor_is_delivered_only_with_the_mark() {
+fn frame_from_the_anchor_is_delivered_only_if_from_underlay_passed_it() {
     let kernel = with_anchor();
     // The host's firewall may set bits of its own.
     let ours = Meta { mark: mark::ANCHOR | 0x10, priority: VNI, ..Meta::default() };
@@ -157,6 +157,8 @@ fn frame_from_the_anchor_is_delivered_only_with_the_mark() {
         assert_eq!((outcome.frame, outcome.mark, outcome.priority), (frame, 0, 0));
     }
     let frame = udp_v4(&REMOTE, &LOCAL);
+    let overwritten = Meta { mark: 0xca6c, priority: mark::Anchored::Frame(VNI).priority(), ..ours };
+    assert_eq!(kernel.run_with(Hook::FromAnchor, &frame, overwritten).verdict, Verdict::Redirect);
     let dropped = |meta: Meta, frame: &[u8]| {
         let outcome = kernel.run_with(Hook::FromAnchor, frame, meta);
         assert_eq!(outcome.verdict, Verdict::Drop);

@@ -15,11 +15,12 @@ use overlay_tests::{
 };
 use overlay_user::kernel::datapath::bpf::OBJECT;
 
-const MAPS: [&str; 20] = [
+const MAPS: [&str; 21] = [
     "CONFIG",
     "PORTS",
     "FDB",
     "FDB_V4",
+    "MULTIPATH",
     "NEIGH",
     "VTEPS",
     "MEMBERS",

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::Handle;
 use crate::{
-    agent::firewall::check_forwarding,
+    agent::{firewall::check_forwarding, underlay::check_vni},
     api::{
         server::{ApiError, ApiResult, Control as _},
         types::{NetworkCreate, PublishedCreate, PublishedInfo, RouteCreate, RouteInfo},
@@ -32,6 +32,7 @@ impl Handle {
         if agent.state.cluster().is_some_and(|cluster| cluster.networks.contains_key(&create.name)) {
             return Ok(());
         }
+        create.vni.map_or(Ok(()), |vni| check_vni(&create.name, vni, &agent.state))?;
         if create.host || create.egress {
             agent.endpoints.check_all_hosts_can_join(
                 &create.name,

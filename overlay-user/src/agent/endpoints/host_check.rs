@@ -5,6 +5,7 @@ use ipnet::IpNet;
 
 use super::Endpoints;
 use crate::{
+    agent::underlay::route_conflict,
     api::server::{ApiError, ApiResult},
     cluster::Network,
     tables::state::State,
@@ -66,6 +67,9 @@ impl Endpoints {
             lans.find(|lan| subnets.iter().any(|subnet| subnet.contains(*lan) || lan.contains(subnet)))
         {
             return refused(format!("it overlaps {lan}, this host's own network"));
+        }
+        if let Some(conflict) = route_conflict(subnets)? {
+            return refused(conflict);
         }
         let others = cluster.networks.values().filter(|other| cluster.has_hosts(other));
         match overlap(name, subnets, others.chain(self.host_networks(state))) {

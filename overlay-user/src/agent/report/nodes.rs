@@ -8,11 +8,17 @@ use crate::{
     api::types::{NodeInfo, NodeState},
     cluster::{Node, NodeKind},
     engine::Member,
+    path_probe::Probes,
     tables::state::State,
 };
 
 /// All nodes of the cluster, merged with the engine's `members`.
-pub(in crate::agent) fn nodes(state: &State, members: &[Member], health: &Health) -> Vec<NodeInfo> {
+pub(in crate::agent) fn nodes(
+    state: &State,
+    members: &[Member],
+    probes: &Probes,
+    health: &Health,
+) -> Vec<NodeInfo> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let cluster = state.cluster();
     for endpoint in cluster.iter().flat_map(|cluster| cluster.endpoints.values()) {
@@ -20,7 +26,7 @@ pub(in crate::agent) fn nodes(state: &State, members: &[Member], health: &Health
     }
     let nodes = cluster.into_iter().flat_map(|cluster| cluster.nodes.values());
     let mut infos: BTreeMap<String, NodeInfo> =
-        nodes.map(|node| (node.name.clone(), node_info(state, node))).collect();
+        nodes.map(|node| (node.name.clone(), node_info(state, probes, node))).collect();
     for member in members {
         infos.insert(member.name.clone(), member_info(infos.get(&member.name), member));
     }
@@ -32,12 +38,14 @@ pub(in crate::agent) fn nodes(state: &State, members: &[Member], health: &Health
     infos.into_values().map(complete).collect()
 }
 
-fn node_info(state: &State, node: &Node) -> NodeInfo {
+fn node_info(state: &State, probes: &Probes, node: &Node) -> NodeInfo {
     let routed = || {
         let underlay = state.underlay()?;
         underlay.next_hops.get(&underlay.vteps.destination_for(&node.vteps)?)
     };
     let next_hop = routed().filter(|_| node.name != state.node_name());
+    let vtep = state.underlay().and_then(|underlay| underlay.vteps.destination_for(&node.vteps));
+    let quality = vtep.map(|vtep| probes.quality(vtep)).unwrap_or_default();
     NodeInfo {
         name: node.name.clone(),
         vtep: node.vteps.first().to_string(),
@@ -55,7 +63,8 @@ fn node_info(state: &State, node: &Node) -> NodeInfo {
         },
         version: None,
         gossip: None,
-        rtt_us: None,
+        rtt_us: quality.rtt.map(|rtt| rtt.as_micros() as u64),
+        loss_percent: quality.loss_percent,
         mtu: next_hop.map(|next_hop| next_hop.inner_mtu),
         endpoints: 0,
         changed: None,
@@ -72,7 +81,8 @@ fn member_info(known: Option<&NodeInfo>, member: &Member) -> NodeInfo {
         state: member.outage.or(known.map(|node| node.state)).unwrap_or(NodeState::Unroutable),
         version: Some(member.version.clone()),
         gossip: member.address.map(|address| address.to_string()),
-        rtt_us: member.rtt.map(|rtt| rtt.as_micros() as u64),
+        rtt_us: known.and_then(|node| node.rtt_us).or(member.rtt.map(|rtt| rtt.as_micros() as u64)),
+        loss_percent: known.and_then(|node| node.loss_percent),
         mtu: known.and_then(|node| node.mtu),
         endpoints: 0,
         changed: None,

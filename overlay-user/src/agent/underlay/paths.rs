@@ -1,4 +1,4 @@
-//! Probes the paths to other nodes for reachability, path MTU and broken checksum offload.
+//! Probes the paths to other nodes for reachability, path MTU, loss, broken checksum offload and a closed `INPUT` chain.
 
 use std::{
     collections::BTreeMap,
@@ -67,10 +67,16 @@ impl UnderlayManager {
                     length: next_hop.inner_mtu,
                     supports_probes: replies,
                     probes_checksums: test_checksums,
+                    has_anchor: if vtep.is_ipv4() { underlay.anchors.v4 } else { underlay.anchors.v6 }
+                        .is_some(),
                 },
             ))
         });
         self.probes.set(underlay.vteps, &paths.collect());
+        let multipaths = underlay.next_hops.iter().filter(|(_, next_hop)| !next_hop.multipath.is_empty());
+        self.probes.set_multipaths(
+            multipaths.map(|(vtep, next_hop)| (*vtep, next_hop.devices().collect())).collect(),
+        );
         for (vtep, next_hop) in &mut underlay.next_hops {
             let path_mtu = self.probes.status(*vtep).mtu.unwrap_or(next_hop.inner_mtu);
             next_hop.inner_mtu = next_hop.inner_mtu.min(path_mtu);
@@ -87,6 +93,8 @@ impl UnderlayManager {
         let Some(underlay) = state.underlay() else { return };
         let targets = targets(underlay.vteps, state, engine).await;
         health.update(ProblemCode::ChecksumOffload, self.checksum_problem(&targets));
+        health.update(ProblemCode::PacketLoss, self.loss_problem(&targets));
+        health.update(ProblemCode::InputBlocked, self.input_problem(&targets));
         let blocked = targets
             .iter()
             .filter(|(vtep, node)| node.is_forwarded_to && self.probes.status(**vtep).is_blocked);
@@ -97,6 +105,30 @@ impl UnderlayManager {
         } else {
             health.report(self.blocked_problem(&blocked, engine).await);
         }
+    }
+
+    fn loss_problem(&self, targets: &BTreeMap<IpAddr, Target>) -> Option<Problem> {
+        let lossy = targets.iter().filter(|(vtep, _)| self.probes.status(**vtep).is_lossy);
+        // The percentage is rounded, because every new message is logged.
+        let loss = |vtep| (self.probes.quality(vtep).loss_percent.unwrap_or(0) + 5) / 10 * 10;
+        let paths: Vec<_> =
+            lossy.map(|(vtep, node)| format!("{vtep} ({}): about {} %", node.name, loss(*vtep))).collect();
+        let message = || format!("packet loss on the round trip to {}", list(&paths));
+        (!paths.is_empty()).then(|| Problem::new(ProblemCode::PacketLoss, message()))
+    }
+
+    fn input_problem(&self, targets: &BTreeMap<IpAddr, Target>) -> Option<Problem> {
+        let blocked = targets.iter().filter(|(vtep, _)| self.probes.status(**vtep).is_input_blocked);
+        let nodes: Vec<_> = blocked.map(|(vtep, node)| format!("{vtep} ({})", node.name)).collect();
+        let port = self.vxlan.port;
+        (!nodes.is_empty()).then(|| {
+            let message = format!(
+                "this host's firewall drops UDP port {port} from {}: ping works, but UDP GSO packets and traffic to containers that forward are lost",
+                list(&nodes)
+            );
+            let fix = format!("accept UDP port {port} from the other nodes in this host's INPUT chain");
+            Problem::new(ProblemCode::InputBlocked, message).with_fix(fix)
+        })
     }
 
     fn checksum_problem(&self, targets: &BTreeMap<IpAddr, Target>) -> Option<Problem> {

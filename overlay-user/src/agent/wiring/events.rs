@@ -71,7 +71,7 @@ impl Agent {
         match change {
             Change::Underlay { rerouted } => {
                 if rerouted {
-                    self.host.clear_route_cache();
+                    self.routes_changed();
                 }
                 self.underlay_changed().await;
             }
@@ -80,7 +80,7 @@ impl Agent {
                 self.underlay_changed().await;
             }
             Change::Lost => {
-                self.host.clear_route_cache();
+                self.routes_changed();
                 match self.host.links().await {
                     Ok(links) => self.forget_devices(|ifindex| !links.contains_key(&ifindex)).await,
                     Err(error) => tracing::warn!(%error, "cannot list the network devices"),
@@ -89,6 +89,11 @@ impl Agent {
                 self.sync().await;
             }
         }
+    }
+
+    fn routes_changed(&mut self) {
+        self.host.clear_route_cache();
+        self.underlay.has_new_routes = true;
     }
 
     /// Removes the endpoints whose devices are gone.

@@ -125,6 +125,6 @@ impl Agent {
     /// Adds changed node states to the history.
     pub(super) async fn record_nodes(&mut self) {
         let members = self.engine.members().await.unwrap_or_default();
-        self.health.record_nodes(&report::nodes(&self.state, &members, &self.health));
+        self.health.record_nodes(&report::nodes(&self.state, &members, self.underlay.probes(), &self.health));
     }
 }

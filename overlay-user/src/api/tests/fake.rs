@@ -130,6 +130,7 @@ pub(super) fn node() -> NodeInfo {
         version: Some("0.1.0".into()),
         gossip: None,
         rtt_us: Some(250),
+        loss_percent: Some(0),
         mtu: Some(1450),
         endpoints: 1,
         changed: Some(1),

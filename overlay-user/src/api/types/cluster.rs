@@ -48,9 +48,12 @@ pub struct NodeInfo {
     /// Its gossip address, once a message from it has been received.
     #[serde(default)]
     pub gossip: Option<String>,
-    /// The gossip round-trip time, in microseconds.
+    /// The round-trip time of probes over VXLAN, or else of gossip, in microseconds.
     #[serde(default)]
     pub rtt_us: Option<u64>,
+    /// The percentage of recent probes that got no reply.
+    #[serde(default)]
+    pub loss_percent: Option<u8>,
     /// The path MTU to it for container packets, in bytes.
     #[serde(default)]
     pub mtu: Option<u16>,

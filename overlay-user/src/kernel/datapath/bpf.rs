@@ -32,6 +32,7 @@ mod slots;
 mod stage;
 mod syscall;
 mod tcx;
+mod vteps;
 mod write;
 mod xdp;
 

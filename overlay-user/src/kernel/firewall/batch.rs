@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, io};
 
 use netlink_packet_core::{
-    Emitable as _, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage,
+    DefaultNla, Emitable as _, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST,
+    NetlinkMessage,
 };
 use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
@@ -13,7 +14,7 @@ use netlink_packet_netfilter::{
     },
     none::ControlMessage,
 };
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
 use ring::digest::{SHA256, digest};
 use rustix::io::Errno;
 
@@ -22,15 +23,17 @@ use crate::kernel::netlink::generic;
 
 /// The family and name of the table.
 const FAMILY: NetfilterProtoFamily = NetfilterProtoFamily::Inet;
-const TABLE: &str = "overlay";
+pub(super) const TABLE: &str = "overlay";
 /// The subsystem that a batch addresses (`NFNL_SUBSYS_NFTABLES`).
 const NF_TABLES: u16 = 10;
 /// The chain policy (`NF_ACCEPT`).
 const ACCEPT: u32 = 1;
 /// The table's comment.
 const TABLE_COMMENT: &str = "overlay keeps this table as it is";
-/// The attribute with a table's flags. Ours has none; `NFT_TABLE_F_DORMANT` would disable its rules.
+/// The attribute with a table's flags. Our main table has none; `NFT_TABLE_F_DORMANT` would disable its rules.
 const TABLE_FLAGS: u16 = 2;
+/// `NFT_TABLE_F_OWNER`.
+const OWNER: u32 = 2;
 /// The attribute with a chain's table.
 const CHAIN_TABLE: u16 = 1;
 /// The attribute with the ruleset generation (`NFTA_GEN_ID`).
@@ -40,15 +43,15 @@ const DIGEST: usize = 8;
 
 /// Names a chain in any table.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ChainId {
+pub(super) struct ChainId<'a> {
     pub(super) family: NetfilterProtoFamily,
-    pub(super) table: &'static str,
-    pub(super) name: &'static str,
+    pub(super) table: &'a str,
+    pub(super) name: &'a str,
 }
 
-impl ChainId {
+impl<'a> ChainId<'a> {
     /// A chain of our table.
-    pub(super) const fn own(name: &'static str) -> Self {
+    pub(super) const fn own(name: &'a str) -> Self {
         Self { family: FAMILY, table: TABLE, name }
     }
 
@@ -85,51 +88,68 @@ impl ChainId {
 /// The table's contents, ready to be sent.
 #[derive(Debug)]
 pub(super) struct Contents {
+    table: &'static str,
     messages: Vec<NfTablesMessage>,
     pub(super) fingerprint: Fingerprint,
 }
 
 impl Contents {
-    pub(super) fn new(chains: Vec<Chain>) -> Self {
+    pub(super) fn new(table: &'static str, chains: Vec<Chain>) -> Self {
         // Chains come before all rules, because rules jump to chains.
-        let mut messages: Vec<_> = chains.iter().map(chain).collect();
+        let mut messages: Vec<_> = chains.iter().map(|each| chain(table, each)).collect();
         let of_chain = |Chain { name, rules, .. }| rules.into_iter().map(move |rule| (name, rule));
-        let rules =
-            chains.into_iter().flat_map(of_chain).map(|(chain, rule)| ChainId::own(chain).new_rule(rule));
+        let rules = chains
+            .into_iter()
+            .flat_map(of_chain)
+            .map(|(name, rule)| ChainId { family: FAMILY, table, name }.new_rule(rule));
         let chains = messages.len();
         messages.extend(rules);
         let sent: Vec<Attributes> = messages.iter().map(attributes).collect();
         let (chains, rules) = sent.split_at(chains);
         let fingerprint = Fingerprint { digest: digest_of(chains, rules), rules: rules.len() };
-        Self { messages, fingerprint }
+        Self { table, messages, fingerprint }
     }
 
     /// Replaces the table's contents.
     pub(super) fn install(self) -> io::Result<()> {
-        let table = vec![name(), TableAttribute::UserData(comment(TABLE_COMMENT))];
+        send(FAMILY, self.replacement(0))
+    }
+
+    /// Like `install`, for a table that only this socket may change, and that lives as long as the socket.
+    pub(super) fn install_owned(self, owner: &Socket) -> io::Result<()> {
+        generic::exchange_on::<Attributes>(owner, &batch(FAMILY, self.replacement(OWNER))).map(drop)
+    }
+
+    fn replacement(self, flags: u32) -> impl Iterator<Item = NfTablesMessage> {
+        let flags = TableAttribute::Other(DefaultNla::new(TABLE_FLAGS, flags.to_be_bytes().to_vec()));
+        let (name, comment) = (name(self.table), TableAttribute::UserData(comment(TABLE_COMMENT)));
         // Create the table first, so that deleting it cannot fail.
-        let begin = [new_table(vec![name()]), delete_table(), new_table(table)];
-        send(FAMILY, begin.into_iter().chain(self.messages))
+        let begin =
+            [new_table(vec![name.clone()]), delete_table(self.table), new_table(vec![name, flags, comment])];
+        begin.into_iter().chain(self.messages)
     }
 }
 
 /// Deletes the table.
 pub(super) fn delete() -> io::Result<()> {
-    send(FAMILY, [delete_table()])
+    send(FAMILY, [delete_table(TABLE)])
 }
 
 /// The fingerprint of the installed table.
 pub(super) fn read() -> io::Result<Fingerprint> {
-    let table = query(FAMILY, NfTablesMessage::GetTable(TableMessage { attributes: vec![name()] }), 0)?;
-    // The kernel lists the chains of all tables.
-    let mut chains =
-        query(FAMILY, NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }), NLM_F_DUMP)?;
+    let table = query(FAMILY, NfTablesMessage::GetTable(TableMessage { attributes: vec![name(TABLE)] }), 0)?;
+    let mut chains = chains(FAMILY)?;
     let own = [TABLE.as_bytes(), &[0]].concat();
     chains.retain(|chain| chain.get(CHAIN_TABLE) == Some(&own));
     let rules = rules()?;
     let flags = table.iter().find_map(|table| table.get(TABLE_FLAGS));
     let dormant = flags.is_some_and(|flags| flags.last() != Some(&0));
     Ok(Fingerprint { digest: digest_of(&chains, &rules), rules: if dormant { 0 } else { rules.len() } })
+}
+
+/// The chains of all tables of a family.
+pub(super) fn chains(family: NetfilterProtoFamily) -> io::Result<Vec<Attributes>> {
+    query(family, NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }), NLM_F_DUMP)
 }
 
 /// The ruleset generation (`nft_net->base_seq`).
@@ -146,7 +166,7 @@ fn rules() -> io::Result<Vec<Attributes>> {
 }
 
 /// For each rule, whether the installed chain contains it.
-pub(super) fn has(chain: ChainId, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
+pub(super) fn has(chain: ChainId<'_>, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
     let installed: BTreeSet<Vec<u8>> = rules()?.iter().map(canonical::of_rule).collect();
     let canonical = |rule| canonical::of_rule(&attributes(&chain.new_rule(rule)));
     Ok(desired.map(|rule| installed.contains(&canonical(rule))).collect())
@@ -167,21 +187,21 @@ pub(in crate::kernel) fn decode_digest(datagram: &[u8]) -> Option<String> {
     (!rules.is_empty()).then(|| digest_of(&[], &rules))
 }
 
-fn name() -> TableAttribute {
-    TableAttribute::Name(TABLE.to_owned())
+fn name(table: &str) -> TableAttribute {
+    TableAttribute::Name(table.to_owned())
 }
 
 fn new_table(attributes: Vec<TableAttribute>) -> NfTablesMessage {
     NfTablesMessage::NewTable(TableMessage { attributes })
 }
 
-fn delete_table() -> NfTablesMessage {
-    NfTablesMessage::DeleteTable(TableMessage { attributes: vec![name()] })
+fn delete_table(table: &str) -> NfTablesMessage {
+    NfTablesMessage::DeleteTable(TableMessage { attributes: vec![name(table)] })
 }
 
-fn chain(chain: &Chain) -> NfTablesMessage {
+fn chain(table: &str, chain: &Chain) -> NfTablesMessage {
     let mut attributes =
-        vec![ChainAttribute::Table(TABLE.to_owned()), ChainAttribute::Name(chain.name.to_owned())];
+        vec![ChainAttribute::Table(table.to_owned()), ChainAttribute::Name(chain.name.to_owned())];
     if let Some(base) = chain.base {
         attributes.extend([
             ChainAttribute::Type(base.kind.to_owned()),
@@ -278,7 +298,7 @@ mod tests {
             (NF_TABLES << 8 | 2, change | NLM_F_ACK),
             (0x11, NLM_F_REQUEST),
         ];
-        assert_eq!(headers(&batch(FAMILY, [new_table(vec![name()]), delete_table()])), expected);
+        assert_eq!(headers(&batch(FAMILY, [new_table(vec![name(TABLE)]), delete_table(TABLE)])), expected);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use netlink_packet_netfilter::nftables::InetHookNumber;
 
 use super::{
-    Interface, Rules, egress_stats,
+    Interface, Rules, forward_stats,
     marks::marks,
     nat::{self, LOOPBACK},
     rule::{End, Rule, State},
@@ -15,7 +15,7 @@ use crate::cluster::Protocol;
 
 /// The chain that filters traffic to containers.
 const INWARD: &str = "inward";
-/// The chains that see egress traffic, before and after other tables filter it.
+/// The chains that see forwarded traffic, before and after other tables filter it.
 pub(super) const FORWARD: &str = "forward";
 pub(super) const POSTROUTING: &str = "postrouting";
 /// The chain with the DNAT rules of published ports.
@@ -26,7 +26,7 @@ pub(super) const EXTERNAL_BACKEND: &str = "a backend that is not a pod";
 /// Just after `dstnat`, where kube-proxy, portmap and Docker translate. The first chain that translates a connection
 /// wins, and the order of chains with equal priority depends on which was created last.
 const DNAT_PRIORITY: i32 = -90;
-/// Just before `filter`, so that the drops of other filter chains can be detected (`egress_stats`).
+/// Just before `filter`, so that the drops of other filter chains can be detected (`forward_stats`).
 const FORWARD_PRIORITY: i32 = -1;
 /// `srcnat`.
 const SNAT_PRIORITY: i32 = 100;
@@ -64,7 +64,7 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         (ports, chain("output", base("nat", LocalOut, DNAT_PRIORITY), nat::output(rules))),
         (devices, chain("input", base("filter", LocalIn, 0), input(rules))),
         unless_empty(chain("hairpin", base("nat", LocalIn, SNAT_PRIORITY), nat::hairpin(interfaces))),
-        (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(interfaces))),
+        (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(rules))),
         unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), mangle(interfaces))),
         unless_empty(chain(POSTROUTING, base("nat", PostRouting, SNAT_PRIORITY), nat::postrouting(rules))),
         (devices, chain(INWARD, None, inward(interfaces))),
@@ -99,7 +99,8 @@ fn input(rules: &Rules) -> Vec<Rule> {
 }
 
 /// Filters forwarded traffic.
-fn forward(interfaces: &[Interface]) -> Vec<Rule> {
+fn forward(rules: &Rules) -> Vec<Rule> {
+    let interfaces = &rules.interfaces;
     let inward = interfaces.iter().map(|iface| Rule::new("inward").oifname(&iface.device).go_to(INWARD));
     // `to_underlay` stops only our own VNIs. Other overlays share the port, Docker's ingress network for one.
     let block_vxlan = interfaces.iter().filter(|iface| iface.egress).filter_map(|iface| {
@@ -114,13 +115,14 @@ fn forward(interfaces: &[Interface]) -> Vec<Rule> {
         iface
             .subnets
             .iter()
-            .flat_map(move |subnet| [egress_stats::count_attempts(iface, subnet), pass(subnet)])
+            .flat_map(move |subnet| [forward_stats::count_attempts(iface, subnet), pass(subnet)])
     });
     let returned = pod_interfaces(interfaces)
         .map(|iface| Rule::new(EXTERNAL_BACKEND).iifname(&iface.device).state(State::New).accept());
     let others = interfaces.iter().map(|iface| Rule::new("no way out").iifname(&iface.device).drop_counted());
     [established()]
         .into_iter()
+        .chain(forward_stats::count_published(rules, forward_stats::PUBLISHED_ATTEMPTED))
         .chain(inward)
         .chain(block_vxlan)
         .chain(egress)

@@ -40,7 +40,7 @@ pub fn sync_forward_rules(devices: &[&str]) -> Result<(), FirewallError> {
     Ok(())
 }
 
-fn sync(chain: ChainId, devices: &[&str]) -> io::Result<()> {
+fn sync(chain: ChainId<'_>, devices: &[&str]) -> io::Result<()> {
     let rules = devices
         .iter()
         .flat_map(|device| [Rule::new(COMMENT).iifname(device), Rule::new(COMMENT).oifname(device)]);

@@ -10,7 +10,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use super::{
     Interface, Rules, Translation,
     chains::{EXTERNAL_BACKEND, PUBLISHED, pod_interfaces},
-    egress_stats,
+    forward_stats,
     rule::{End, Rule},
 };
 
@@ -99,7 +99,7 @@ pub(super) fn hairpin(interfaces: &[Interface]) -> Vec<Rule> {
 pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
     let Rules { interfaces, translations } = rules;
     let egress = interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
-        let rule = Rule::new(egress_stats::FORWARDED).iifname(&iface.device).oifname_not(&iface.device);
+        let rule = Rule::new(forward_stats::FORWARDED).iifname(&iface.device).oifname_not(&iface.device);
         iface
             .subnets
             .iter()
@@ -111,7 +111,13 @@ pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
     });
     // Other tables also forward ports to pods: those of kube-proxy and portmap.
     let with_ports = interfaces.iter().filter(|iface| !translations.is_empty() || iface.pods);
-    egress.chain(external_backends).chain(loopback).chain(with_ports.map(return_path)).collect()
+    let published = forward_stats::count_published(rules, forward_stats::PUBLISHED_FORWARDED);
+    published
+        .chain(egress)
+        .chain(external_backends)
+        .chain(loopback)
+        .chain(with_ports.map(return_path))
+        .collect()
 }
 
 /// Masquerades flows from the host and from external clients to backends that are not pods. The programs return such

@@ -81,6 +81,11 @@ impl Rule {
         self.meta(MetaKey::Iifname).compare(Operator::NotEqual, name(device))
     }
 
+    /// Matches an input device whose name does not start with `prefix`.
+    pub(super) fn iifname_without_prefix(self, prefix: &str) -> Self {
+        self.meta(MetaKey::Iifname).compare(Operator::NotEqual, prefix)
+    }
+
     /// Matches the output device.
     pub(super) fn oifname(self, device: &str) -> Self {
         self.meta(MetaKey::Oifname).compare(Operator::Equal, name(device))

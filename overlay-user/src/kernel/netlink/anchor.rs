@@ -117,6 +117,16 @@ pub fn check_port(links: &BTreeMap<Ifindex, Link>, port: u16) -> Result<bool, Un
     }
 }
 
+/// The other vxlan devices on the UDP port, by VNI.
+pub(super) fn foreign_vnis(links: &BTreeMap<Ifindex, Link>, port: u16) -> BTreeMap<Vni, String> {
+    let vni = |link: &Link| Vni::new(link.vxlan.filter(|vxlan| vxlan.port == port)?.vni).ok();
+    links
+        .values()
+        .filter(|link| !is_ours(link))
+        .filter_map(|link| Some((vni(link)?, link.name.clone())))
+        .collect()
+}
+
 impl Host {
     /// Creates or repairs an anchor. Returns its index and the settings that had drifted.
     pub async fn anchor(&self, anchor: Anchor, port: u16) -> Result<(Ifindex, Vec<String>), AnchorError> {

@@ -10,7 +10,8 @@ use rtnetlink::proto::{NetlinkCodec, NetlinkMessageCodec as _};
 use super::{
     generic,
     links::{address_of_reply, link_of_reply},
-    routes::{neighbour_of, route_of_reply},
+    neighbours::neighbour_of,
+    routes::route_of_reply,
     socket::read_reply,
     tc, wireguard, xdp,
 };

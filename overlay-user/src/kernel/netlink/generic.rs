@@ -63,12 +63,26 @@ where
     M: NetlinkDeserializable + Debug,
     M::Error: Error + Send + Sync + 'static,
 {
+    exchange_on(&connect(protocol)?, datagram)
+}
+
+/// Opens a socket to the kernel.
+pub(in crate::kernel) fn connect(protocol: isize) -> io::Result<Socket> {
     let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
+    Ok(socket)
+}
+
+/// Like `exchange`, on an open socket.
+pub(in crate::kernel) fn exchange_on<M>(socket: &Socket, datagram: &[u8]) -> io::Result<Vec<M>>
+where
+    M: NetlinkDeserializable + Debug,
+    M::Error: Error + Send + Sync + 'static,
+{
     // A datagram larger than the send buffer is rejected (`netlink_sendmsg`).
-    if sockopt::socket_send_buffer_size(&socket)? < 2 * datagram.len() {
-        sockopt::set_socket_send_buffer_size_force(&socket, datagram.len())?;
+    if sockopt::socket_send_buffer_size(socket)? < 2 * datagram.len() {
+        sockopt::set_socket_send_buffer_size_force(socket, datagram.len())?;
     }
     socket.send(datagram, 0)?;
     let mut replies = Vec::new();

@@ -2,7 +2,7 @@
 
 use super::{
     Host, UnderlayError, UnderlaySelect,
-    nics::{framing, lans, nics},
+    nics::framing,
     socket::{Rtnl, RtnlError, Verb},
     veth::{Pair, host_end::has_arp},
 };
@@ -10,7 +10,6 @@ use crate::{
     cluster::Vteps,
     tables::{Ifindex, event::Framing},
 };
-use ipnet::IpNet;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
     address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope},
@@ -25,6 +24,9 @@ use std::{
 
 /// The device to which kube-proxy in IPVS mode assigns the addresses of all Services.
 const IPVS_DEVICE: &str = "kube-ipvs0";
+
+/// `LOOPBACK_IFINDEX`.
+const LOOPBACK: Ifindex = Ifindex(1);
 
 /// The attributes of a network device that the agent uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,29 +82,26 @@ impl Link {
         Pair::of_kind(self.kind.as_deref())
     }
 
+    /// Whether it is `lo` or a dummy device. A routed host keeps its address there, and has routes through its uplinks.
+    pub fn only_holds_addresses(&self) -> bool {
+        self.ifindex == LOOPBACK || self.kind.as_deref() == Some("dummy")
+    }
+
     /// Its MTU, capped at 65535. Only loopback has a larger one, and no packet can be longer anyway.
     pub fn mtu_u16(&self) -> u16 {
         u16::try_from(self.mtu).unwrap_or(u16::MAX)
     }
 }
 
-/// The device that the node sends VXLAN from.
+/// The device that has the VTEP addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnderlayLink {
     /// The index of the device.
     pub ifindex: Ifindex,
     /// Its name.
     pub name: String,
-    /// Its MAC address; zero if it has none.
-    pub mac: MacAddr,
-    /// Its MTU.
-    pub mtu: u16,
-    /// The devices on which packets for the VTEP may arrive, without considering routes.
-    pub nics: BTreeMap<Ifindex, Framing>,
-    /// The subnets of those devices.
-    pub lans: Vec<IpNet>,
-    /// See `Underlay::local_ips`.
-    pub local_ips: BTreeSet<IpAddr>,
+    /// See `Link::only_holds_addresses`.
+    pub only_holds_addresses: bool,
     /// The addresses that are the node's VTEP.
     pub vteps: Vteps,
 }
@@ -115,53 +114,9 @@ impl Host {
         declared: Option<Vteps>,
     ) -> Result<UnderlayLink, UnderlayError> {
         let links = self.links().await?;
-        self.choose_link(&links, select, declared).await
-    }
-
-    /// Like `underlay_link`, with an existing dump of all devices.
-    pub(super) async fn choose_link(
-        &self,
-        links: &BTreeMap<Ifindex, Link>,
-        select: &UnderlaySelect,
-        declared: Option<Vteps>,
-    ) -> Result<UnderlayLink, UnderlayError> {
-        let addresses = addresses(&self.rtnl).await?;
-        let (link, vteps) = match select {
-            UnderlaySelect::Device(name) => {
-                let link =
-                    links.values().find(|link| link.name == *name).ok_or_else(|| missing(name, links))?;
-                (link, vteps_of(link, declared, &addresses)?)
-            }
-            UnderlaySelect::Addresses(vteps) => {
-                let first = vteps.first();
-                let address = addresses.iter().find(|address| address.ip == first);
-                let link = address.and_then(|address| links.get(&address.ifindex));
-                let link = link.ok_or(UnderlayError::AddressMissing(first))?;
-                check_has_addresses(link, vteps, &addresses)?;
-                (link, *vteps)
-            }
-        };
-        let name = link.name.clone();
-        if link.framing.is_none() {
-            return Err(UnderlayError::UnusableType { name });
-        }
-        if !link.up {
-            return Err(UnderlayError::Down { name });
-        }
-        let nics = nics(links, &addresses, link);
-        let mac = link.mac.unwrap_or(MacAddr::ZERO);
-        let lans = lans(&nics, &addresses);
-        let local_ips = local_ips(links, &addresses);
-        Ok(UnderlayLink {
-            ifindex: link.ifindex,
-            name,
-            mac,
-            mtu: link.mtu_u16(),
-            nics,
-            lans,
-            local_ips,
-            vteps,
-        })
+        let (link, vteps) = choose_link(&links, &addresses(&self.rtnl).await?, select, declared)?;
+        let (name, only_holds_addresses) = (link.name.clone(), link.only_holds_addresses());
+        Ok(UnderlayLink { ifindex: link.ifindex, name, only_holds_addresses, vteps })
     }
 
     /// Reads all devices of the namespace.
@@ -187,6 +142,37 @@ impl Host {
     }
 }
 
+/// Like `Host::underlay_link`, with existing dumps of all devices and addresses.
+pub(super) fn choose_link<'a>(
+    links: &'a BTreeMap<Ifindex, Link>,
+    addresses: &[Address],
+    select: &UnderlaySelect,
+    declared: Option<Vteps>,
+) -> Result<(&'a Link, Vteps), UnderlayError> {
+    let (link, vteps) = match select {
+        UnderlaySelect::Device(name) => {
+            let link = links.values().find(|link| link.name == *name).ok_or_else(|| missing(name, links))?;
+            (link, vteps_of(link, declared, addresses)?)
+        }
+        UnderlaySelect::Addresses(vteps) => {
+            let first = vteps.first();
+            let address = addresses.iter().find(|address| address.ip == first);
+            let link = address.and_then(|address| links.get(&address.ifindex));
+            let link = link.ok_or(UnderlayError::AddressMissing(first))?;
+            check_has_addresses(link, vteps, addresses)?;
+            (link, *vteps)
+        }
+    };
+    let name = link.name.clone();
+    if link.framing.is_none() && (link.ifindex != LOOPBACK || vteps.first().is_loopback()) {
+        return Err(UnderlayError::UnusableType { name });
+    }
+    if !link.up {
+        return Err(UnderlayError::Down { name });
+    }
+    Ok((link, vteps))
+}
+
 fn missing(name: &str, links: &BTreeMap<Ifindex, Link>) -> UnderlayError {
     let known: Vec<&str> =
         links.values().map(|link| link.name.as_str()).filter(|name| *name != "lo").collect();
@@ -195,7 +181,7 @@ fn missing(name: &str, links: &BTreeMap<Ifindex, Link>) -> UnderlayError {
 }
 
 /// Leaves out IPv6 link-local addresses, which come and go with the containers of other networks.
-fn local_ips(links: &BTreeMap<Ifindex, Link>, all: &[Address]) -> BTreeSet<IpAddr> {
+pub(super) fn local_ips(links: &BTreeMap<Ifindex, Link>, all: &[Address]) -> BTreeSet<IpAddr> {
     let own = all.iter().filter(|own| links.get(&own.ifindex).is_some_and(|link| link.name != IPVS_DEVICE));
     own.map(|own| own.ip).filter(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())).collect()
 }

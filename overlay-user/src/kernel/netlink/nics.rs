@@ -60,6 +60,28 @@ pub(super) fn nics(
     nics.filter_map(|link| Some((link.ifindex, link.framing?))).collect()
 }
 
+/// The device that stands in for one that only holds the VTEP address: the uplink with the smallest MTU. While no node is
+/// routed, the `previous` choice stays, so that the containers keep their MTU.
+pub(super) fn stand_in<'a>(
+    links: &'a BTreeMap<Ifindex, Link>,
+    uplinks: &[&'a Link],
+    previous: Option<Ifindex>,
+) -> Option<&'a Link> {
+    let is_candidate = |link: &&Link| {
+        let is_overlay = is_ours(link) || link.peer_among(links).is_some_and(is_ours) || link.vxlan.is_some();
+        link.up
+            && link.framing.is_some()
+            && link.controller.is_none()
+            && !link.only_holds_addresses()
+            && !is_overlay
+    };
+    let is_virtual = |link: &Link| link.kind.as_deref().is_some_and(|kind| !NIC_KINDS.contains(&kind));
+    let routed = uplinks.iter().copied().min_by_key(|link| (link.mtu, Some(link.ifindex) != previous));
+    routed.or_else(|| links.get(&previous?).filter(is_candidate)).or_else(|| {
+        links.values().filter(is_candidate).min_by_key(|link| (is_virtual(link), !link.operational, link.mtu))
+    })
+}
+
 /// The subnets of the NICs' addresses.
 pub(super) fn lans(nics: &BTreeMap<Ifindex, Framing>, addresses: &[Address]) -> Vec<IpNet> {
     let of_nics = addresses.iter().filter(|own| nics.contains_key(&own.ifindex) && own.primary);

@@ -2,7 +2,7 @@
 
 use super::{
     host_routes::HostRoute,
-    routes::{NeighbourKey, neighbour_of},
+    neighbours::{NeighbourKey, neighbour_of},
     socket::{Messages, RtnlError, subscribe},
     veth,
 };
@@ -24,12 +24,14 @@ const DEBOUNCE: Duration = Duration::from_millis(20);
 /// Enough for a burst of about a thousand messages; more is treated as `Change::Lost`.
 const RECEIVE_BUFFER: u32 = 1 << 20;
 
-const GROUPS: [MulticastGroup; 6] = [
+const GROUPS: [MulticastGroup; 8] = [
     MulticastGroup::Link,
     MulticastGroup::Ipv4Ifaddr,
     MulticastGroup::Ipv6Ifaddr,
     MulticastGroup::Ipv4Route,
     MulticastGroup::Ipv6Route,
+    MulticastGroup::Ipv4Rule,
+    MulticastGroup::Ipv6Rule,
     MulticastGroup::Neigh,
 ];
 
@@ -38,7 +40,7 @@ const GROUPS: [MulticastGroup; 6] = [
 pub enum Change {
     /// Something that `Host::underlay` reads may have changed. Reported once per burst.
     Underlay {
-        /// Whether routes or addresses changed.
+        /// Whether routes, rules or addresses changed.
         rerouted: bool,
     },
     /// The device is gone from this namespace: deleted, or moved to another.

@@ -24,6 +24,7 @@ fn underlay(local_ips: &[[u8; 4]]) -> Event {
         xdp: false,
         anchors: Anchors::default(),
         shared: false,
+        foreign_vnis: [].into(),
         wireguard: WireguardDevices::default(),
     })
 }

@@ -25,6 +25,7 @@ fn next_hop() -> impl Strategy<Value = Option<NextHop>> {
         mac: neighbour.map(mac),
         source_mac: mac(9),
         inner_mtu: 1450,
+        multipath: Vec::new(),
     }))
 }
 
@@ -76,6 +77,8 @@ fn node() -> impl Strategy<Value = NodeEntry> {
         mac: MacAddr::ZERO,
         anchors: Anchors::default(),
         shared: false,
+        shared_vni: false,
+        uplinks: [].into(),
     })
 }
 

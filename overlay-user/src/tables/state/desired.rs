@@ -3,14 +3,14 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
-use overlay_common::{MacAddr, Vni};
+use overlay_common::{MacAddr, Vni, map::MAX_UPLINKS};
 
 use super::{HostSide, Naming, State};
 use crate::{
     cluster::{Cluster, Endpoint, EndpointId, Network, Node, NodeKind, Service, ServiceId, vip_mac},
     tables::{
         DerivedIps, FdbEntry, FdbTarget, Hook, Ifindex, Net, NodeEntry, Port, Program, Tables, Vip, Vtep,
-        event::{Framing, PortPeer, Underlay},
+        event::{Framing, NextHop, PortPeer, Underlay},
     },
 };
 
@@ -105,6 +105,7 @@ impl State {
 
     /// The tables without any endpoint.
     fn base_tables(&self, cluster: &Cluster, underlay: &Underlay) -> Tables {
+        let uplinks: BTreeSet<_> = underlay.next_hops.values().flat_map(NextHop::devices).collect();
         let node = NodeEntry {
             vtep_v4: underlay.vteps.v4(),
             vtep_v6: underlay.vteps.v6(),
@@ -113,6 +114,11 @@ impl State {
             udp_port: self.udp_port,
             anchors: underlay.anchors,
             shared: underlay.shared,
+            shared_vni: cluster
+                .networks
+                .values()
+                .any(|network| underlay.foreign_vnis.contains_key(&network.vni)),
+            uplinks: uplinks.into_iter().take(MAX_UPLINKS).collect(),
         };
         let nic_hooks = |(ifindex, framing): (&Ifindex, &Framing)| {
             let programs = match framing {
@@ -134,7 +140,7 @@ impl State {
         let vteps = self.remote_nodes(cluster, underlay.vteps);
         Tables {
             node: Some(node),
-            nets: nets.map(|network| (network.vni, net(network, underlay.wireguard.active))).collect(),
+            nets: nets.map(|network| (network.vni, net(network, underlay))).collect(),
             vteps: vteps
                 .map(|node| {
                     let vtep = destination_vtep(underlay, node);
@@ -157,7 +163,7 @@ pub(super) fn destination_vtep(underlay: &Underlay, node: &Node) -> IpAddr {
     underlay.vteps.destination_for(&node.vteps).unwrap_or_else(|| node.vteps.first())
 }
 
-fn net(network: &Network, wireguard: Option<Ifindex>) -> Net {
+fn net(network: &Network, underlay: &Underlay) -> Net {
     let subnet = network.subnets.iter().find_map(|subnet| match subnet {
         IpNet::V4(subnet) => Some(subnet.trunc()),
         IpNet::V6(_) => None,
@@ -165,7 +171,8 @@ fn net(network: &Network, wireguard: Option<Ifindex>) -> Net {
     let gateways = || network.gateways.iter();
     Net {
         encrypted: network.encrypted,
-        wireguard: wireguard.filter(|_| network.encrypted),
+        wireguard: underlay.wireguard.active.filter(|_| network.encrypted),
+        shared_vni: underlay.foreign_vnis.contains_key(&network.vni),
         subnet,
         gateway_v4: gateways().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         gateway_v6: gateways().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
@@ -273,7 +280,10 @@ mod tests {
         let gateways = |list: &str| {
             let text =
                 without_endpoints().replace("gateways = [\"10.1.0.254\"]", &format!("gateways = [{list}]"));
-            let net = net(&Cluster::parse(&text).expect("valid").networks["blue"], None);
+            let net = net(
+                &Cluster::parse(&text).expect("valid").networks["blue"],
+                &super::super::tests::underlay(),
+            );
             (net.gateway_v4.map(|ip| ip.to_string()), net.gateway_v6.map(|ip| ip.to_string()))
         };
         let (v4, v6) = (Some("10.1.0.254".to_owned()), Some("fd00:1::fe".to_owned()));

@@ -20,6 +20,7 @@ impl State {
         problems.extend(self.no_family());
         problems.extend(self.unroutable());
         problems.extend(self.small_path_mtus());
+        problems.extend(self.networks().filter_map(|network| self.vni_conflict(network)));
         problems.extend(self.networks().filter_map(|network| self.mtu_too_large(network)));
         problems.extend(self.networks().filter_map(|network| self.mtu_too_small(network)));
         problems.extend(self.networks().filter_map(unsupported));
@@ -139,6 +140,17 @@ impl State {
             ),
             fix: format!("raise the MTU of the route, or write mtu = {max} in the [[network]]"),
         })
+    }
+
+    fn vni_conflict(&self, network: &Network) -> Option<Problem> {
+        let device = self.underlay()?.foreign_vnis.get(&network.vni)?;
+        let message = format!(
+            "network {} and this host's vxlan device {} both have VNI {}, so they are not isolated from each other",
+            quoted(network.label.as_ref().unwrap_or(&network.name)),
+            quoted(device),
+            network.vni
+        );
+        Some(Problem::new(ProblemCode::VniConflict, message))
     }
 
     fn mtu_too_large(&self, network: &Network) -> Option<Problem> {

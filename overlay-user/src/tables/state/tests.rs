@@ -40,6 +40,7 @@ pub(super) fn underlay() -> Underlay {
         mac: None,
         source_mac: MacAddr::new([2, 0, 0, 0, 0, 1]),
         inner_mtu: 1450,
+        multipath: Vec::new(),
     };
     Underlay {
         ifindex: Ifindex(2),
@@ -53,6 +54,7 @@ pub(super) fn underlay() -> Underlay {
         xdp: true,
         anchors: Anchors { v4: Some(Ifindex(3)), v6: Some(Ifindex(4)) },
         shared: true,
+        foreign_vnis: [].into(),
         wireguard: WireguardDevices { active: Some(Ifindex(5)), receive_only: None },
     }
 }

@@ -21,28 +21,35 @@ pub(super) fn node(entry: &NodeEntry) -> map::NodeConfig {
     let index = |anchor: Option<Ifindex>| anchor.map_or(0, |ifindex| ifindex.0);
     (config.anchor_v4, config.anchor_v6) = (index(entry.anchors.v4), index(entry.anchors.v6));
     config.mac = entry.mac;
-    config.flags = if entry.shared { map::NodeConfig::SHARED } else { 0 };
+    for (slot, uplink) in config.uplinks.iter_mut().zip(&entry.uplinks) {
+        *slot = uplink.0;
+    }
+    let shared_vni = if entry.shared_vni { map::NodeConfig::SHARED_VNI } else { 0 };
+    config.flags = shared_vni | if entry.shared { map::NodeConfig::SHARED } else { 0 };
     config
 }
 
 /// Decodes `CONFIG`; `None` if it was never written.
 pub(super) fn decode_node(config: map::NodeConfig) -> Option<NodeEntry> {
     let (vtep_v4, vtep_v6) = config.vteps();
-    let anchor = |index: u32| (index != 0).then_some(Ifindex(index));
+    let device = |index: u32| (index != 0).then_some(Ifindex(index));
     (config.udp_port() != 0).then(|| NodeEntry {
         vtep_v4,
         vtep_v6,
         underlay: Ifindex(config.underlay),
         mac: config.mac,
         udp_port: config.udp_port(),
-        anchors: Anchors { v4: anchor(config.anchor_v4), v6: anchor(config.anchor_v6) },
+        anchors: Anchors { v4: device(config.anchor_v4), v6: device(config.anchor_v6) },
+        uplinks: config.uplinks.into_iter().filter_map(device).collect(),
         shared: config.flags & map::NodeConfig::SHARED != 0,
+        shared_vni: config.flags & map::NodeConfig::SHARED_VNI != 0,
     })
 }
 
 /// Encodes a network. `slice` is its range of `FDB_V4`.
 pub(super) fn net(net: &Net, slice: Slice) -> map::Net {
-    let flags = if net.encrypted { map::Net::ENCRYPTED } else { 0 };
+    let shared_vni = if net.shared_vni { map::Net::SHARED_VNI } else { 0 };
+    let flags = shared_vni | if net.encrypted { map::Net::ENCRYPTED } else { 0 };
     let wireguard = net.wireguard.map_or(0, |ifindex| ifindex.0);
     let mut value =
         map::Net::new(flags).with_gateways(net.gateway_v4, net.gateway_v6).with_wireguard(wireguard);
@@ -58,6 +65,7 @@ pub(super) fn decode_net(net: map::Net) -> Net {
     Net {
         encrypted: net.flags & map::Net::ENCRYPTED != 0,
         wireguard: net.wireguard().map(Ifindex),
+        shared_vni: net.flags & map::Net::SHARED_VNI != 0,
         subnet,
         gateway_v4: net.gateway_v4().map(Ipv4Addr::from),
         gateway_v6: net.gateway_v6().map(Ip16::octets).map(Ipv6Addr::from),
@@ -74,15 +82,14 @@ pub(super) const CLUSTER: map::Member = map::Member { flags: 0, slice: Slice::NO
 
 /// Builds a VTEP's outer header template. It is unrouted if this node has no address of that family or no next hop.
 pub(super) fn vtep(node: &NodeEntry, addr: IpAddr, vtep: &Vtep) -> vxlan::Vtep {
-    let mut template = match vtep.next_hop.as_ref().map(route) {
-        Some(route) if route.next_hop.is_ipv4() == addr.is_ipv4() => {
-            routed(node, addr, route).unwrap_or(vxlan::Vtep::unrouted(addr.into()))
-        }
-        _ => vxlan::Vtep::unrouted(addr.into()),
-    };
+    let routed = vtep.next_hop.as_ref().and_then(|hop| routed(node, addr, route(hop)));
+    let mut template = routed.unwrap_or(vxlan::Vtep::unrouted(addr.into()));
     template.other = vtep.secondary.map_or(Ip16::ZERO, Ip16::from);
     if vtep.external {
         template.flags |= vxlan::Vtep::EXTERNAL;
+    }
+    if template.is_routed() && multipath(vtep).is_some() {
+        template.flags |= vxlan::Vtep::MULTIPATH;
     }
     if vtep.keyed {
         template.flags |= vxlan::Vtep::KEYED;
@@ -98,15 +105,23 @@ fn routed(node: &NodeEntry, addr: IpAddr, route: vxlan::Route) -> Option<vxlan::
 }
 
 fn route(hop: &NextHop) -> vxlan::Route {
-    let NextHop { ifindex, via, mac, source_mac, inner_mtu } = *hop;
+    let NextHop { ifindex, via, mac, source_mac, inner_mtu, .. } = *hop;
     vxlan::Route { ifindex: ifindex.0, next_hop: via, src_mac: source_mac, dst_mac: mac, inner_mtu }
 }
 
-pub(super) fn decode_vtep(vtep: &vxlan::Vtep) -> Vtep {
+/// The `MULTIPATH` value of a VTEP, if its route has several next hops.
+pub(super) fn multipath(vtep: &Vtep) -> Option<vxlan::Multipath> {
+    let hops = vtep.next_hop.as_ref().map(|hop| &hop.multipath).filter(|hops| !hops.is_empty())?;
+    Some(vxlan::Multipath::new(hops.iter().map(|(device, via)| vxlan::Via::new(device.0, *via))))
+}
+
+pub(super) fn decode_vtep(vtep: &vxlan::Vtep, multipath: Option<&vxlan::Multipath>) -> Vtep {
     let (source_mac, dst) = vtep.macs();
     let mac = (vtep.flags & vxlan::Vtep::NEXT_HOP_MAC != 0).then_some(dst);
-    let (ifindex, via) = (Ifindex(vtep.ifindex), vtep.next_hop().to_ip());
-    let hop = NextHop { ifindex, via, mac, source_mac, inner_mtu: vtep.inner_mtu };
+    let decode = |via: &vxlan::Via| (Ifindex(via.ifindex), via.addr());
+    let (ifindex, via) = decode(&vtep.via);
+    let multipath = multipath.into_iter().flat_map(vxlan::Multipath::hops).map(decode).collect();
+    let hop = NextHop { ifindex, via, mac, source_mac, inner_mtu: vtep.inner_mtu, multipath };
     Vtep {
         next_hop: vtep.is_routed().then_some(hop),
         secondary: (vtep.other != Ip16::ZERO).then(|| vtep.other.to_ip()),
@@ -215,7 +230,8 @@ mod tests {
         {
             for (encrypted, subnet) in [(false, None), (true, Some(subnet))] {
                 let wireguard = encrypted.then_some(Ifindex(7));
-                let desired = Net { encrypted, wireguard, subnet, gateway_v4, gateway_v6 };
+                let desired =
+                    Net { encrypted, wireguard, shared_vni: encrypted, subnet, gateway_v4, gateway_v6 };
                 let written = net(&desired, slice);
                 assert_eq!((decode_net(written), written.slice), (desired, slice));
             }

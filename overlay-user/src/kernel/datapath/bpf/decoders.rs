@@ -43,8 +43,10 @@ pub fn vtep(vtep: &vxlan::Vtep) -> vxlan::Vtep {
         udp_port: 4789,
         anchors: Anchors::default(),
         shared: false,
+        shared_vni: false,
+        uplinks: [].into(),
     };
-    codec::vtep(&node, vtep.addr.to_ip(), &codec::decode_vtep(vtep))
+    codec::vtep(&node, vtep.addr.to_ip(), &codec::decode_vtep(vtep, None))
 }
 
 /// Decodes a `NEIGH` entry into its IP and MAC address.

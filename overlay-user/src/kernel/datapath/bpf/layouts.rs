@@ -4,7 +4,7 @@ use std::path::Path;
 
 use aya::maps::{MapInfo, MapType};
 use overlay_common::{
-    Counter,
+    Counter, Ip16,
     map::{
         self, Affinity, Backend, BackendCounterKey, BackendKey, Connection, ConnectionKey, ConntrackConfig,
         ConntrackUsage, DropKey, FdbKey, GroupKey, MAX_BACKENDS, MAX_ENDPOINTS, MAX_FRAGMENTED,
@@ -27,7 +27,7 @@ const fn connections(name: &'static str, kind: MapType, capacity: u32) -> Layout
 }
 
 /// Every pinned map except `META`, sorted by name.
-pub(super) const LAYOUTS: [Layout; 26] = [
+pub(super) const LAYOUTS: [Layout; 27] = [
     Layout("AFFINITY", MapType::LruHash, size_of::<ConnectionKey>(), size_of::<Affinity>(), BY_SETTINGS),
     Layout("BACKENDS", MapType::Hash, size_of::<BackendKey>(), size_of::<Backend>(), MAX_BACKENDS),
     Layout("BACKEND_FLOWS", MapType::PerCpuHash, size_of::<BackendCounterKey>(), 8, MAX_BACKENDS),
@@ -47,6 +47,7 @@ pub(super) const LAYOUTS: [Layout; 26] = [
     Layout("MCAST_RATES", MapType::Array, 4, 8, MAX_RATE_SLOTS),
     Layout("MCAST_SNOOPED", MapType::RingBuf, 0, 0, SNOOP_RING_BYTES),
     Layout("MEMBERS", MapType::Hash, size_of::<MemberKey>(), size_of::<map::Member>(), MAX_MEMBERS),
+    Layout("MULTIPATH", MapType::Hash, size_of::<Ip16>(), size_of::<vxlan::Multipath>(), MAX_VTEPS),
     Layout("NEIGH", MapType::Hash, size_of::<NeighKey>(), size_of::<Neigh>(), MAX_ENDPOINTS),
     Layout("NETS", MapType::Hash, 4, size_of::<map::Net>(), MAX_NETS),
     Layout("PORTS", MapType::Hash, 4, size_of::<map::Port>(), MAX_PORTS),
@@ -80,6 +81,7 @@ impl Layout {
             "FDB_V4" => abi >= 4,
             "VIPS" => abi >= 8,
             "ROUTES" => abi >= 9,
+            "MULTIPATH" => abi >= 14,
             "CONFIG" | "COUNTERS" | "DROPS" | "FDB" | "MEMBERS" | "NEIGH" | "NETS" | "PORTS" | "VTEPS" => {
                 true
             }

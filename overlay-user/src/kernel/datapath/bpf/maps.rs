@@ -13,14 +13,14 @@ use aya::{
 };
 use overlay_common::{
     Counter, DropReason, Vni,
-    map::{self, DropKey, FdbKey, MAX_VTEPS, MemberKey, Neigh, NeighKey, PortTracking},
+    map::{self, DropKey, FdbKey, MemberKey, Neigh, NeighKey, PortTracking},
     vxlan,
 };
 
 use super::{
     batch, codec,
     connections::ConnectionTable,
-    errors::{full_or_failed, on_map, refused, unsupported},
+    errors::{full_or_failed, on_map, refused},
     multicast::Groups,
     routes::Routes,
     services::Services,
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// `BPF_ANY`.
-const ANY: u64 = 0;
+pub(super) const ANY: u64 = 0;
 
 /// The maps of one set.
 pub(super) struct Maps {
@@ -43,6 +43,7 @@ pub(super) struct Maps {
     pub(super) slots: Slots,
     pub(super) neigh: HashMap<MapData, NeighKey, Neigh>,
     pub(super) vteps: Array<MapData, vxlan::Vtep>,
+    pub(super) multipath: HashMap<MapData, [u8; 16], vxlan::Multipath>,
     pub(super) members: HashMap<MapData, MemberKey, map::Member>,
     pub(super) nets: HashMap<MapData, u32, map::Net>,
     pub(super) drops: PerCpuHashMap<MapData, DropKey, u64>,
@@ -75,6 +76,7 @@ impl Maps {
             slots: Slots::open(dir)?,
             neigh: open(dir, "NEIGH", Map::HashMap)?,
             vteps: open(dir, "VTEPS", Map::Array)?,
+            multipath: open(dir, "MULTIPATH", Map::HashMap)?,
             members: open(dir, "MEMBERS", Map::HashMap)?,
             nets: open(dir, "NETS", Map::HashMap)?,
             drops: open(dir, "DROPS", Map::PerCpuHashMap)?,
@@ -97,7 +99,8 @@ impl Maps {
             if let Entry::Vacant(vacant) = this.vtep_indices.entry(addr) {
                 vacant.insert(index);
                 this.vtep_addrs.insert(index, addr);
-                this.secondary_addrs.extend(codec::decode_vtep(&vtep).secondary.map(|other| (index, other)));
+                this.secondary_addrs
+                    .extend(codec::decode_vtep(&vtep, None).secondary.map(|other| (index, other)));
             }
         }
         this.load_listeners()?;
@@ -209,81 +212,6 @@ impl Maps {
                 self.counters.set(counter as u32, values, ANY).map_err(on_map("COUNTERS"))?;
             }
         }
-        Ok(())
-    }
-
-    /// The `VTEPS` entries in use, by index.
-    fn read_vteps(&self) -> Result<BTreeMap<u32, vxlan::Vtep>, DatapathError> {
-        let mut vteps = BTreeMap::new();
-        for index in 0..MAX_VTEPS {
-            let vtep = self.vteps.get(&index, 0).map_err(on_map("VTEPS"))?;
-            if vtep != vxlan::Vtep::EMPTY {
-                vteps.insert(index, vtep);
-            }
-        }
-        Ok(vteps)
-    }
-
-    pub(super) fn node(&self) -> Result<Option<NodeEntry>, DatapathError> {
-        self.config.get(&0, 0).map(codec::decode_node).map_err(on_map("CONFIG"))
-    }
-
-    fn set_vtep(&mut self, addr: IpAddr, vtep: &crate::tables::Vtep) -> Result<(), DatapathError> {
-        let node = self.node()?.ok_or_else(|| unsupported("a VTEP before the node itself"))?;
-        let index = match self.vtep_indices.get(&addr) {
-            Some(index) => *index,
-            // Reuse the first free index. An earlier plan freed it after removing the last FDB entry that referred to
-            // it, so no running program still uses it.
-            None => self.free_index().ok_or(DatapathError::Full { map: "VTEPS" })?,
-        };
-        self.vteps.set(index, codec::vtep(&node, addr, vtep), ANY).map_err(on_map("VTEPS"))?;
-        self.vtep_indices.insert(addr, index);
-        self.vtep_addrs.insert(index, addr);
-        let former = self.secondary_addrs.remove(&index);
-        self.secondary_addrs.extend(vtep.secondary.map(|other| (index, other)));
-        for own in [Some(addr), vtep.secondary].into_iter().flatten() {
-            put(&mut self.members, "MEMBERS", MemberKey::new(0, own.into()), codec::CLUSTER)?;
-        }
-        former.map_or(Ok(()), |former| self.forget_node(former))
-    }
-
-    fn free_index(&self) -> Option<u32> {
-        let end = self.vtep_addrs.last_key_value().map_or(0, |(last, _)| last + 1);
-        let first = if self.vtep_addrs.len() == end as usize { end } else { 0 };
-        (first..MAX_VTEPS).find(|index| !self.vtep_addrs.contains_key(index))
-    }
-
-    fn delete_vtep(&mut self, addr: IpAddr) -> Result<(), DatapathError> {
-        let Some(index) = self.vtep_indices.remove(&addr) else { return self.forget_node(addr) };
-        self.vtep_addrs.remove(&index);
-        let other = self.secondary_addrs.remove(&index);
-        for own in [Some(addr), other].into_iter().flatten() {
-            self.forget_node(own)?;
-        }
-        self.vteps.set(index, vxlan::Vtep::EMPTY, ANY).map_err(on_map("VTEPS"))
-    }
-
-    /// Whether a VTEP has this address.
-    pub(super) fn is_vtep_addr(&self, addr: IpAddr) -> bool {
-        self.vtep_indices.contains_key(&addr) || self.secondary_addrs.values().any(|other| *other == addr)
-    }
-
-    /// Removes an address from the cluster's members, unless a VTEP still has it.
-    fn forget_node(&mut self, addr: IpAddr) -> Result<(), DatapathError> {
-        if self.is_vtep_addr(addr) {
-            return Ok(());
-        }
-        remove(&mut self.members, "MEMBERS", MemberKey::new(0, addr.into()))
-    }
-
-    /// Sets the node entry, and updates the local address and UDP port in every VTEP template.
-    fn set_node(&mut self, node: &NodeEntry) -> Result<(), DatapathError> {
-        for (index, vtep) in self.read_vteps()? {
-            let template = codec::vtep(node, vtep.addr.to_ip(), &codec::decode_vtep(&vtep));
-            self.vteps.set(index, template, ANY).map_err(on_map("VTEPS"))?;
-        }
-        self.config.set(0, codec::node(node), ANY).map_err(on_map("CONFIG"))?;
-        self.known_node = Some(node.clone());
         Ok(())
     }
 }

@@ -98,7 +98,7 @@ impl Maps {
             let vtep = self.vtep_at(index)?;
             let addr = vtep.addr.to_ip();
             if self.vtep_indices.get(&addr) == Some(&index) {
-                let decoded = codec::decode_vtep(&vtep);
+                let decoded = self.decode_vtep(&vtep);
                 let known =
                     nodes.contains(&addr) && decoded.secondary.is_none_or(|other| nodes.contains(&other));
                 if known && self.is_template(&vtep) {
@@ -146,7 +146,7 @@ impl Maps {
     /// Whether a VTEP template round-trips.
     fn is_template(&self, vtep: &vxlan::Vtep) -> bool {
         let Some(node) = &self.known_node else { return true };
-        codec::vtep(node, vtep.addr.to_ip(), &codec::decode_vtep(vtep)) == *vtep
+        codec::vtep(node, vtep.addr.to_ip(), &self.decode_vtep(vtep)) == *vtep
     }
 
     /// Decodes an entry of the FDB hash map; `None` if it is invalid or belongs in a slot.

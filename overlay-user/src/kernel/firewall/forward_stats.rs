@@ -1,11 +1,11 @@
-//! Detects egress connections that another firewall drops. New connections are counted before other tables' chains see
+//! Detects forwarded connections that another firewall drops. New connections are counted before other tables' chains see
 //! them and again when they leave; the difference was dropped.
 
 use ipnet::IpNet;
 use netlink_packet_core::NlasIterator;
 
 use super::{
-    FirewallError, Interface, Rules,
+    FirewallError, Interface, OWN_DEVICES, Rules,
     attributes::Attributes,
     batch::{self, ChainId},
     chains::{FORWARD, POSTROUTING},
@@ -16,6 +16,8 @@ use super::{
 /// The comments that identify the counting rules.
 const ATTEMPTED: &str = "out, first packets";
 pub(super) const FORWARDED: &str = "out";
+pub(super) const PUBLISHED_ATTEMPTED: &str = "published, first packets";
+pub(super) const PUBLISHED_FORWARDED: &str = "published, forwarded";
 /// Attributes of a rule (`enum nft_rule_attributes`).
 const EXPRESSIONS: u16 = 4;
 const USERDATA: u16 = 7;
@@ -24,14 +26,23 @@ const NAME: u16 = 1;
 const DATA: u16 = 2;
 const PACKETS: u16 = 2;
 
-/// The egress connections of a subnet's containers since the table was installed.
+/// The connections that a pair of counters covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Traffic {
+    /// From a subnet's containers to external hosts.
+    Egress(IpNet),
+    /// From external clients, through published ports into a subnet.
+    Published(IpNet),
+}
+
+/// The forwarded connections since the table was installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EgressStats {
-    /// The subnet.
-    pub subnet: IpNet,
+pub struct ForwardStats {
+    /// Their kind.
+    pub traffic: Traffic,
     /// The number of new connections that reached the forward chain.
     pub attempted: u64,
-    /// The number of those that left the host.
+    /// The number of those that passed it.
     pub forwarded: u64,
 }
 
@@ -40,8 +51,23 @@ pub(super) fn count_attempts(iface: &Interface, subnet: &IpNet) -> Rule {
     Rule::new(ATTEMPTED).iifname(&iface.device).unconfirmed().in_subnet(End::Source, *subnet).counted()
 }
 
-/// Reads the egress counters. `rules` must be the installed rules.
-pub fn egress_stats(rules: &Rules) -> Result<Vec<EgressStats>, FirewallError> {
+/// The subnets that ports are published from. Under Kubernetes other tables translate too, and may end the NAT chain.
+fn published_subnets(rules: &Rules) -> impl Iterator<Item = (&Interface, &IpNet)> {
+    let subnets = rules.interfaces.iter().filter(|iface| !iface.pods && !rules.translations.is_empty());
+    subnets.flat_map(|iface| iface.subnets.iter().map(move |subnet| (iface, subnet)))
+}
+
+/// Counts the first packet of each external client's connection to a published port.
+pub(super) fn count_published(rules: &Rules, comment: &'static str) -> impl Iterator<Item = Rule> {
+    published_subnets(rules).map(move |(iface, subnet)| {
+        // Containers are not external clients, and our own rules drop some of their connections.
+        let rule = Rule::new(comment).oifname(&iface.device).forwarded().iifname_without_prefix(OWN_DEVICES);
+        rule.unconfirmed().was_translated().in_subnet(End::Destination, *subnet).counted()
+    })
+}
+
+/// Reads the counters. `rules` must be the installed rules.
+pub fn forward_stats(rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError> {
     // Dump only this chain: the chain of published ports may have thousands of rules.
     let counts = |chain: &'static str, comment: &str| -> Result<Vec<u64>, FirewallError> {
         let installed = none_if_missing(ChainId::own(chain).rules())?.unwrap_or_default();
@@ -51,12 +77,16 @@ pub fn egress_stats(rules: &Rules) -> Result<Vec<EgressStats>, FirewallError> {
         Ok(counting.filter_map(|rule| packets(rule.get(EXPRESSIONS)?)).collect())
     };
     // Both chains have one rule per subnet, in this order.
-    let subnets = rules.interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| &iface.subnets);
-    let counts = counts(FORWARD, ATTEMPTED)?.into_iter().zip(counts(POSTROUTING, FORWARDED)?);
-    Ok(subnets
-        .zip(counts)
-        .map(|(subnet, (attempted, forwarded))| EgressStats { subnet: *subnet, attempted, forwarded })
-        .collect())
+    let egress = rules.interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| &iface.subnets);
+    let egress = egress.map(|subnet| Traffic::Egress(*subnet));
+    let published = published_subnets(rules).map(|(_, subnet)| Traffic::Published(*subnet));
+    let pairs = |attempted, forwarded| {
+        Ok::<_, FirewallError>(counts(FORWARD, attempted)?.into_iter().zip(counts(POSTROUTING, forwarded)?))
+    };
+    let all = egress
+        .zip(pairs(ATTEMPTED, FORWARDED)?)
+        .chain(published.zip(pairs(PUBLISHED_ATTEMPTED, PUBLISHED_FORWARDED)?));
+    Ok(all.map(|(traffic, (attempted, forwarded))| ForwardStats { traffic, attempted, forwarded }).collect())
 }
 
 /// The packet count of the counter among a rule's expressions.

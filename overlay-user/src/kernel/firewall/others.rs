@@ -1,0 +1,81 @@
+//! Identifies the host's other firewalls that filter forwarded traffic.
+
+use std::{collections::BTreeSet, fs};
+
+use netlink_packet_netfilter::NetfilterProtoFamily;
+
+use super::{
+    attributes::Attributes,
+    batch::{self, ChainId},
+};
+
+/// Attributes of a chain (`enum nft_chain_attributes`), and the number of its hook.
+const TABLE: u16 = 1;
+const NAME: u16 = 3;
+const HOOK: u16 = 4;
+const POLICY: u16 = 5;
+const HOOK_NUMBER: u16 = 1;
+/// `NF_INET_FORWARD` and `NF_DROP`.
+const FORWARD: &[u8] = &[0, 0, 0, 2];
+const DROP: &[u8] = &[0; 4];
+
+/// A firewall that may drop forwarded packets.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OtherFirewall {
+    /// ufw.
+    Ufw,
+    /// firewalld.
+    Firewalld,
+    /// Docker's rules in iptables.
+    Docker,
+    /// Other rules in iptables-nft.
+    Iptables,
+    /// iptables-legacy.
+    IptablesLegacy,
+    /// An nftables chain, as `FAMILY TABLE CHAIN`.
+    Nftables(String),
+}
+
+/// The firewalls for one address family. A packet must pass all of them.
+pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
+    let (family, keyword, legacy) = if is_v4 {
+        (NetfilterProtoFamily::IPv4, "ip", "ip_tables_names")
+    } else {
+        (NetfilterProtoFamily::IPv6, "ip6", "ip6_tables_names")
+    };
+    let mut found = BTreeSet::new();
+    for (family, keyword) in [(family, keyword), (NetfilterProtoFamily::Inet, "inet")] {
+        let chains = batch::chains(family).unwrap_or_default();
+        let has = |wanted: [&str; 2]| chains.iter().any(|chain| wanted.contains(&text(chain, NAME)));
+        let is_forward = |chain: &&Attributes| {
+            chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(FORWARD))
+        };
+        for chain in chains.iter().filter(is_forward) {
+            let (table, name) = (text(chain, TABLE), text(chain, NAME));
+            let has_rules = || ChainId { family, table, name }.rules().is_ok_and(|rules| !rules.is_empty());
+            found.extend(match (keyword, table) {
+                _ if chain.get(POLICY) != Some(DROP) && !has_rules() => None,
+                ("inet", "overlay") | ("ip" | "ip6", "mangle" | "security" | "kube-proxy") => None,
+                (_, "firewalld") => Some(OtherFirewall::Firewalld),
+                ("ip" | "ip6", "filter") if name == "FORWARD" => {
+                    Some(if has(["ufw-user-forward", "ufw6-user-forward"]) {
+                        OtherFirewall::Ufw
+                    } else if has(["DOCKER-USER"; 2]) {
+                        OtherFirewall::Docker
+                    } else {
+                        OtherFirewall::Iptables
+                    })
+                }
+                _ => Some(OtherFirewall::Nftables(format!("{keyword} {table} {name}"))),
+            });
+        }
+    }
+    let tables = fs::read_to_string(format!("/proc/thread-self/net/{legacy}")).unwrap_or_default();
+    found.extend(tables.lines().any(|name| name == "filter").then_some(OtherFirewall::IptablesLegacy));
+    found
+}
+
+/// A NUL-terminated attribute.
+fn text(chain: &Attributes, kind: u16) -> &str {
+    str::from_utf8(chain.get(kind).unwrap_or_default()).unwrap_or_default().trim_end_matches('\0')
+}
