@@ -150,8 +150,7 @@ pub(super) fn read_all(
         let found = ServiceId::new(&network.name, &name).ok().and_then(|id| services.get_key_value(&id));
         let Some((id, service)) = found else { continue };
         for item in value.at_most(MAX_PORTS, "published ports of a service")? {
-            let port: ServicePort =
-                item.string()?.parse().map_err(|error: InvalidPort| item.error(&error.to_string()))?;
+            let port = ServicePort::read(&item)?;
             let at = NodePort::of(port).map_err(|error| item.error(&error.to_string()))?;
             check_published(network, (id, service), port.protocol, port.target)
                 .map_err(|error| item.error(&error.to_string()))?;

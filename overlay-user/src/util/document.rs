@@ -53,6 +53,9 @@ impl<'t> Document<'t> {
             Ok(root) => Ok(Self { text, root }),
             Err(error) => {
                 let start = error.span().map_or(text.len(), |span| span.start);
+                if let Some((offset, message)) = lookalike(text, start) {
+                    return Err(error_at(text, offset, message));
+                }
                 let message = error.message().replace('\n', ", ");
                 Err(error_at(text, start, format!("this is not TOML: {message}; correct the line")))
             }
@@ -211,6 +214,43 @@ impl<'d> Value<'d> {
     }
 }
 
+/// Finds a character that only looks like TOML syntax on the line of a syntax error. Returns its offset and a message.
+fn lookalike(text: &str, error: usize) -> Option<(usize, String)> {
+    let start = text.get(..error)?.rfind('\n').map_or(0, |end| end + 1);
+    let (mut quote, mut chars) = (None, text[start..].char_indices().peekable());
+    while let Some((offset, character)) = chars.next() {
+        let (name, remedy) = match character {
+            '\n' => break,
+            '\r' if chars.peek().is_none_or(|(_, next)| *next != '\n') => {
+                ("a carriage return without a line feed", "save the file with LF or CRLF line ends")
+            }
+            '\0' => ("a NUL character", "save the file as UTF-8"),
+            '"' | '\'' if quote.is_none_or(|open| open == character) => {
+                quote = quote.xor(Some(character));
+                continue;
+            }
+            _ if quote.is_some() => continue,
+            // Only the end of the line closes a comment.
+            '#' => {
+                quote = Some('\n');
+                continue;
+            }
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with an ordinary space"),
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+                ("an invisible character", "delete it")
+            }
+            '\u{ab}' | '\u{bb}' | '\u{2018}'..='\u{201f}' => ("a typographic quote", "replace it with \""),
+            _ if character.is_whitespace() && !character.is_ascii() => {
+                ("a typographic space", "replace it with an ordinary space")
+            }
+            _ => continue,
+        };
+        let code = u32::from(character);
+        return Some((start + offset, format!("{name} (U+{code:04X}) is not allowed here; {remedy}")));
+    }
+    None
+}
+
 fn with_field(field: &str, message: &str) -> String {
     if field.is_empty() { message.to_owned() } else { format!("{field}: {message}") }
 }
@@ -250,6 +290,26 @@ mod tests {
         let heads: Vec<_> = tables.iter().map(|table| table.error("here")).collect();
         assert_eq!(heads[0].to_string(), "3:3: t: here");
         assert_eq!(heads[1].to_string(), "5:1: t: here");
+    }
+
+    #[test]
+    fn a_lookalike_character_is_named() {
+        let error = |text: &str| Document::parse(text).err().expect(text).to_string();
+        assert_eq!(
+            error("a = 1\nb\u{a0}= 2\n"),
+            "2:2: a no-break space (U+00A0) is not allowed here; replace it with an ordinary space"
+        );
+        for (text, expected) in [
+            ("a =\u{a0}\"x\"", "1:4: a no-break space"),
+            ("a = \"x\"\u{a0}\n", "1:8: a no-break space"),
+            ("\u{a0}\u{a0}a = 1", "1:1: a no-break space"),
+            ("a = \u{201c}x\u{201d}", "1:5: a typographic quote"),
+            ("[t]\u{200b}\n", "1:4: an invisible character"),
+            ("# x\ra = 1\r", "1:4: a carriage return"),
+            ("a = [\"\u{a0}\" 1] # \u{a0}", "this is not TOML"),
+        ] {
+            assert!(error(text).contains(expected), "{text:?}: {}", error(text));
+        }
     }
 
     #[test]

@@ -23,8 +23,20 @@ pub(crate) fn read(path: &Path, limit: u64) -> Result<String, String> {
     decode(bytes)
 }
 
-/// Decodes UTF-8.
-pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
+/// Decodes UTF-8, or UTF-16 with a byte order mark as Windows writes it. Removes the mark.
+pub(crate) fn decode(mut bytes: Vec<u8>) -> Result<String, String> {
+    let utf16 = |text: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = text.as_chunks();
+        let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
+        let text = text.ok().filter(|_| rest.is_empty());
+        text.ok_or_else(|| "the file is not valid UTF-16; save it as UTF-8".to_owned())
+    };
+    match bytes.as_slice() {
+        [0xff, 0xfe, text @ ..] => return utf16(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => return utf16(text, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, ..] => drop(bytes.drain(..3)),
+        _ => {}
+    }
     String::from_utf8(bytes).map_err(|error| {
         format!("byte {} is not UTF-8; save the file as UTF-8", error.utf8_error().valid_up_to() + 1)
     })
@@ -43,6 +55,17 @@ fn unreadable(error: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_selects_the_encoding() {
+        let units = || "\u{feff}ä = 1".encode_utf16();
+        let little = units().flat_map(u16::to_le_bytes).collect();
+        let big = units().flat_map(u16::to_be_bytes).collect();
+        for bytes in ["\u{feff}ä = 1".into(), little, big] {
+            assert_eq!(decode(bytes).as_deref(), Ok("ä = 1"));
+        }
+        assert!(decode(b"\xff\xfea".into()).is_err_and(|message| message.contains("UTF-16")));
+    }
 
     #[test]
     fn read_errors_name_the_cause() {

@@ -3,7 +3,10 @@
 use std::{fmt, str::FromStr};
 
 use super::{Protocol, ServicePort};
-use crate::util::words::quoted;
+use crate::util::{
+    document::{DocumentError, Value},
+    words::quoted,
+};
 
 /// An invalid service port. The message shows the valid syntax.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,6 +16,17 @@ pub struct InvalidPort(String);
 impl InvalidPort {
     pub(in crate::cluster) const fn new(message: String) -> Self {
         Self(message)
+    }
+}
+
+impl ServicePort {
+    /// Reads a port of a cluster file: a string, or a number for a TCP port.
+    pub(in crate::cluster) fn read(value: &Value<'_>) -> Result<Self, DocumentError> {
+        if value.is_integer() {
+            let port = value.integer(1, u16::MAX.into())? as u16;
+            return Ok(Self { protocol: Protocol::Tcp, port, target: port });
+        }
+        value.string()?.parse().map_err(|error: InvalidPort| value.error(&error.to_string()))
     }
 }
 
@@ -54,7 +68,7 @@ impl FromStr for Protocol {
     type Err = InvalidPort;
 
     fn from_str(text: &str) -> Result<Self, InvalidPort> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "tcp" => Ok(Self::Tcp),
             "udp" => Ok(Self::Udp),
             "sctp" => Ok(Self::Sctp),
@@ -94,6 +108,7 @@ mod tests {
         }
         let long: ServicePort = "80:80/tcp".parse().expect("a port");
         assert_eq!(long.to_string(), "80");
+        assert_eq!("53/UDP".parse::<ServicePort>().expect("a port").to_string(), "53/udp");
     }
 
     #[test]

@@ -88,9 +88,7 @@ fn read_vip<'n>(
 fn read_ports(value: &Value<'_>) -> Result<Vec<ServicePort>, DocumentError> {
     let mut ports = Vec::new();
     for item in value.at_most(MAX_PORTS, "ports of a service")? {
-        ports.push(
-            item.string()?.parse().map_err(|error: super::InvalidPort| item.error(&error.to_string()))?,
-        );
+        ports.push(ServicePort::read(&item)?);
         if let Some(port) = find_duplicate(&ports) {
             let protocol = port.protocol;
             return Err(item.error(&format!("port {} of {protocol} is listed twice; remove one", port.port)));
