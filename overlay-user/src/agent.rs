@@ -1,8 +1,8 @@
 //! The node agent: follows the cluster engine, keeps the kernel at the desired state, and serves the API.
 //!
 //! The agent consists of parts that own their state: `underlay`, `endpoints`, `encryption`, `firewall`, `multicast`,
-//! `host_routes`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`, which
-//! `wiring` defines. The event loop here and the API handlers in `control` share the `Agent` behind one lock.
+//! `host_routes`, `recovery`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`,
+//! which `wiring` defines. The event loop here and the API handlers in `control` share the `Agent` behind one lock.
 
 mod clock;
 mod configure;
@@ -20,6 +20,7 @@ mod hostname;
 mod multicast;
 mod preflight;
 mod reconciler;
+mod recovery;
 mod report;
 mod underlay;
 mod upgrade;

@@ -254,6 +254,9 @@ problem_codes! {
     Quarantined, "quarantined", Degraded,
         "an endpoint conflicts with another object, usually an endpoint with the same address, and gets no traffic",
         "delete one of the two; the other then takes effect";
+    EndpointLost, "endpoint_lost", Degraded,
+        "a container is attached, but neither the state directory nor a peer has its endpoint",
+        "create its network again under the same name, or detach the container: ip link delete DEVICE";
     ServiceRefused, "service_refused", Degraded,
         "a service conflicts with another object; the Docker plugin reports this as a note",
         "delete the conflicting object, or the service";

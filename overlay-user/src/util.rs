@@ -6,5 +6,6 @@ pub(crate) mod failpoint;
 pub mod fds;
 pub(crate) mod files;
 pub mod secret_file;
+pub(crate) mod state_file;
 pub(crate) mod text_file;
 pub(crate) mod words;

@@ -108,12 +108,17 @@ impl Endpoints {
             }
         }
         // A device's name identifies its endpoint even if the bindings were lost.
-        let unbound = state.local_endpoints().filter(|(id, _)| state.bound(id).is_none());
+        let is_unbound = |id: &EndpointId| state.bound(id).is_none() && !self.attaching.contains(id);
+        let unbound = state.local_endpoints().filter(|(id, _)| is_unbound(id));
         let found: Vec<_> =
             unbound.filter_map(|(id, _)| Some((id.clone(), link_named(&veth::host_ifname(id))?))).collect();
         for (id, link) in found {
             tracing::warn!(endpoint = %id, "its interface exists, but its namespace is no longer known");
-            adopt(state, id, link, link.peer_among(&links).is_some());
+            // Indices of other namespaces may match by chance, and a container's end is here, but down, until its
+            // container engine moves it.
+            let host_end = link.peer_among(&links).filter(|end| end.up && end.mac == Some(id.mac()));
+            self.rebind(&id, link, host_end, state);
+            adopt(state, id, link, host_end.is_some());
         }
         Ok(())
     }

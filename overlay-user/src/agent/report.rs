@@ -88,7 +88,7 @@ fn endpoint_info(
         id: id.to_string(),
         network: endpoint.network.to_string(),
         node: endpoint.node.to_string(),
-        ifname: binding.map(|binding| binding.ifname.clone()),
+        ifname: binding.map(|binding| binding.ifname.clone()).filter(|name| !name.is_empty()),
         mac: endpoint.mac.to_string(),
         ips: endpoint.ips.iter().map(ToString::to_string).collect(),
         name: endpoint.name.clone(),

@@ -2,6 +2,7 @@
 
 mod endpoints;
 mod events;
+mod recovery;
 mod status;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use super::{
     multicast::Multicast,
     preflight,
     reconciler::Reconciler,
+    recovery::Recovery,
     underlay::{self, UnderlayManager},
 };
 use crate::{
@@ -53,6 +55,7 @@ pub(super) struct Agent {
     multicast: Multicast,
     host_routes: HostRoutes,
     hostname: Hostname,
+    recovery: Recovery,
 }
 
 impl Agent {
@@ -84,6 +87,7 @@ impl Agent {
             multicast: Multicast::new(underlay.vteps(&state)),
             host_routes: HostRoutes::default(),
             hostname: Hostname::new(config),
+            recovery: Recovery::new(capabilities.stores_endpoints),
             state,
             reconciler,
             host,
@@ -122,16 +126,16 @@ impl Agent {
             None => self.engine.changes().await,
         };
         self.health.record_start(self.state.node_name());
+        let links = self.host.links().await.context("cannot list the network devices")?;
+        self.recovery.record(&self.reconciler.installed().ports, &links);
         for event in events {
+            let event = self.recovery.check(event, &self.state);
             events::log(&event, &self.state);
             self.state.apply(event);
         }
         // The underlay address may decide which node of the cluster this is.
         self.read_underlay().await;
-        self.endpoints
-            .restore(&mut self.state, &self.host)
-            .await
-            .context("cannot list the network devices")?;
+        self.adopt_devices().await.context("cannot list the network devices")?;
         let listeners = self.reconciler.installed().listeners.keys().copied();
         self.multicast.restore(&mut self.state, listeners.chain(self.reconciler.datapath.active_listeners()));
         self.release_unbound().await;

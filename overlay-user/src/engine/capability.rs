@@ -22,6 +22,8 @@ pub(crate) struct Capabilities {
     pub(crate) announces_nodes: bool,
     /// The nodes can rotate their WireGuard keys together.
     pub(crate) rotates_keys: bool,
+    /// Only this node stores and deletes its endpoints, so one that is missing from the cluster was lost.
+    pub(crate) stores_endpoints: bool,
     /// The network with a pod CIDR per node. The host needs routes and NAT rules to reach its remote pods and
     /// VIPs.
     pub(crate) pod_network: Option<&'static str>,
@@ -112,6 +114,9 @@ pub(crate) trait ClusterAllocator: Sync {
 
     /// Creates an endpoint. `leased` means that its addresses came from [`Ipam::lease`].
     async fn allocate(&self, requested: EndpointRequest, leased: bool) -> ApiResult<EndpointId>;
+
+    /// Publishes a lost endpoint again, as the peers remember it or else as `installed` describes it. Does not wait.
+    async fn recover(&self, id: &EndpointId, installed: EndpointRequest) -> ApiResult<()>;
 
     /// Deletes an endpoint. Fails if it belongs to another node.
     async fn delete(&self, id: &EndpointId) -> ApiResult<()>;

@@ -32,6 +32,7 @@ use crate::{
         membership::{liveness::Alive, record::NodeRecord},
         transport::{Counters, EncryptedTransport, Security, SharedRing},
     },
+    kernel::netlink::{device_index, veth::host_ifname},
     paths::Paths,
     problem::{Problem, ProblemCode},
     tables::event::Event,
@@ -39,7 +40,7 @@ use crate::{
 };
 
 const CAPABILITIES: Capabilities =
-    Capabilities { announces_nodes: true, rotates_keys: true, pod_network: None };
+    Capabilities { announces_nodes: true, rotates_keys: true, stores_endpoints: true, pod_network: None };
 
 #[derive(Default)]
 pub(super) struct GossipLauncher {
@@ -91,6 +92,7 @@ impl Launcher for GossipLauncher {
             counters,
             rtts: Arc::new(move || transport.rtts()),
             probes: node.probes,
+            has_device: |id| device_index(&host_ifname(id)).is_some(),
         };
         let gossip = Gossip::join(options).await?;
         let events = Box::new(GossipSource::new(gossip.clone()));

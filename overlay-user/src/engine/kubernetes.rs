@@ -19,8 +19,12 @@ use crate::{
     tables::event::Event,
 };
 
-const CAPABILITIES: Capabilities =
-    Capabilities { announces_nodes: true, rotates_keys: false, pod_network: Some(NETWORK) };
+const CAPABILITIES: Capabilities = Capabilities {
+    announces_nodes: true,
+    rotates_keys: false,
+    stores_endpoints: false,
+    pod_network: Some(NETWORK),
+};
 
 pub(super) struct KubernetesLauncher;
 

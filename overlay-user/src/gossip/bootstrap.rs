@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     gossip::transport::{JoinToken, Key, KeyRing, RingError, TokenError},
-    util::files,
+    util::state_file::{self, Loaded},
 };
 
 /// The file of the key ring.
@@ -64,6 +64,15 @@ pub enum BootstrapError {
         path: PathBuf,
         /// The cause.
         error: io::Error,
+    },
+    /// The file of the seeds is unusable, and has no backup.
+    #[error(
+        "{} is empty or corrupt, so the addresses of the other nodes are unknown; start the agent with --join TOKEN (`overlay cluster token` on another node prints it), or remove the file if this is the only node",
+        path.display()
+    )]
+    CorruptSeeds {
+        /// The file.
+        path: PathBuf,
     },
     /// The kernel's random number generator failed.
     #[error("cannot generate a key: {0}")]
@@ -134,7 +143,7 @@ fn store_token(state_dir: &Path, token: &JoinToken, seeds_are_local: bool) -> Re
         if ring.key(token.key().id()) != Some(token.key()) {
             return Err(BootstrapError::OtherCluster { path });
         }
-        seeds = load(state_dir)?;
+        seeds = load_or_reset(state_dir)?;
     } else {
         KeyRing::create(&path, token.key().clone())?;
         seeds.seeds_are_local = seeds_are_local;
@@ -160,7 +169,7 @@ pub(super) fn update_seeds(
     members: &[SocketAddr],
     left: &BTreeSet<SocketAddr>,
 ) -> Result<(), BootstrapError> {
-    let before = load(state_dir)?;
+    let before = load_or_reset(state_dir)?;
     let others = before.seeds.iter().filter(|seed| !members.contains(seed) && !left.contains(seed));
     let seeds = members.iter().chain(others).copied().take(MAX_SEEDS).collect();
     let now = Seeds { seeds, seeds_are_local: before.seeds_are_local && members.len() < 2 };
@@ -179,11 +188,19 @@ pub fn seeds(state_dir: &Path) -> Result<Vec<SocketAddr>, BootstrapError> {
 
 fn load(state_dir: &Path) -> Result<Seeds, BootstrapError> {
     let path = state_dir.join(SEEDS);
-    let file_error = |error| BootstrapError::File { path: path.clone(), error };
-    match fs::read(&path) {
-        Ok(text) => serde_json::from_slice(&text).map_err(|error| file_error(error.into())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Seeds::default()),
-        Err(error) => Err(file_error(error)),
+    match state_file::load(&path, |text| serde_json::from_slice(text).ok()) {
+        Ok(Loaded::Found(seeds)) => Ok(seeds),
+        Ok(Loaded::Missing) => Ok(Seeds::default()),
+        Ok(Loaded::Corrupt) => Err(BootstrapError::CorruptSeeds { path }),
+        Err(error) => Err(BootstrapError::File { path, error }),
+    }
+}
+
+/// Like `load`, for a caller that has seeds to replace corrupt ones with.
+fn load_or_reset(state_dir: &Path) -> Result<Seeds, BootstrapError> {
+    match load(state_dir) {
+        Err(BootstrapError::CorruptSeeds { .. }) => Ok(Seeds::default()),
+        result => result,
     }
 }
 
@@ -191,7 +208,7 @@ fn save(state_dir: &Path, seeds: &Seeds) -> Result<(), BootstrapError> {
     let path = state_dir.join(SEEDS);
     let file_error = |error| BootstrapError::File { path: path.clone(), error };
     let text = serde_json::to_vec(seeds).map_err(|error| file_error(error.into()))?;
-    files::replace(&path, &text).map_err(file_error)
+    state_file::replace(&path, &text).map_err(file_error)
 }
 
 /// Whether an address is local to this host.
@@ -280,6 +297,21 @@ mod tests {
         let members = ["127.0.0.1:7950", "10.88.0.1:7950"].map(seed);
         update_seeds(two.path(), &members, &BTreeSet::new()).expect("kept");
         assert!(!seeds_are_local(two.path()).expect("kept"));
+    }
+
+    #[test]
+    fn corrupt_seeds_are_restored_from_the_backup_or_a_token() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, own) = (dir.path().join(SEEDS), seed("10.88.0.1:7950"));
+        let created = init(dir.path(), own).expect("created");
+        fs::write(&path, "").expect("written");
+        assert_eq!(seeds(dir.path()).expect("restored"), [own]);
+        fs::write(&path, "").expect("written");
+        fs::remove_file(state_file::backup_path(&path)).expect("it is there");
+        let message = seeds(dir.path()).expect_err("there is no backup").to_string();
+        assert!(message.contains("join.json is empty or corrupt") && message.contains("--join"), "{message}");
+        accept(dir.path(), &created).expect("joined again");
+        assert_eq!(seeds(dir.path()).expect("restored"), [own]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod announce;
 mod receive;
+mod recover;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -23,7 +23,7 @@ use super::{
         error::MembershipError,
         liveness::Alive,
         machine::Machine,
-        record::{Definition, Mode, NodeRecord},
+        record::{Definition, Key, Mode, NodeRecord},
     },
     options::{Options, Rtts},
     probe,
@@ -270,6 +270,23 @@ impl Gossip {
     /// Adds a local endpoint whose addresses come from an external allocator.
     pub async fn adopt_endpoint(&self, request: EndpointRequest) -> Result<EndpointId, MembershipError> {
         self.change(|machine| machine.adopt_endpoint(request)).await
+    }
+
+    /// Publishes a lost endpoint of this node again, as the peers remember it or else from `installed`.
+    pub async fn recover_endpoint(
+        &self,
+        id: &EndpointId,
+        installed: EndpointRequest,
+    ) -> Result<(), MembershipError> {
+        let has_device = self.options.borrow().has_device;
+        self.engine.lock().await.recover(has_device).await;
+        let key = Key::Endpoint(id.clone());
+        self.change(
+            |machine| {
+                if machine.publishes(&key) { Ok(()) } else { machine.add_endpoint(installed).map(drop) }
+            },
+        )
+        .await
     }
 
     /// Deletes an endpoint of this node.

@@ -114,6 +114,8 @@ pub(super) async fn join(options: &Options) -> Result<Gossiper, JoinError> {
             }
             Some(_) | None => {
                 engine.store.rename(&options.node);
+                // Before the first flush, so that no peer withdraws these endpoints.
+                engine.recover(options.has_device).await;
                 engine.flush().await;
                 return Ok(engine);
             }

@@ -14,7 +14,7 @@ use super::{
     engine::ListenConfig,
     transport::{Counters, SharedRing},
 };
-use crate::{path_probe::Probes, wireguard::NodeKey};
+use crate::{cluster::EndpointId, path_probe::Probes, wireguard::NodeKey};
 
 /// Startup options of a gossip node.
 #[derive(Clone)]
@@ -41,6 +41,8 @@ pub struct Options {
     pub rtts: Rtts,
     /// Path probes, which a peer's eBPF programs reply to even when its agent is down.
     pub probes: Probes,
+    /// Whether an endpoint has a device on this host.
+    pub has_device: fn(&EndpointId) -> bool,
 }
 
 /// Returns the round-trip times by peer address.

@@ -41,8 +41,9 @@ impl GossipSource {
             sleep_until(self.not_before).await;
             let serial = self.gossip.serial().await;
             if serial != self.serial {
+                // The first notification is followed by the agent's whole startup, which says nothing about its load.
+                self.notified_at = (self.serial != 0).then(Instant::now);
                 self.serial = serial;
-                self.notified_at = Some(Instant::now());
                 return;
             }
             self.gossip.changed.notified().await;

@@ -3,6 +3,7 @@
 //! `gossip.json` is written before anything is published, so a node never forgets its own claim. It has a snapshot line
 //! followed by one line per batch of changes, and is compacted when those lines reach the snapshot's size. `peers.json`
 //! may lag: it only keeps a restarted node from treating its peers as dead before their first message arrives.
+//! Each file has a backup.
 
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,10 @@ use crate::{
         machine::Change,
         record::{Key, NodeRecord, Record, RemovedNode},
     },
-    util::files,
+    util::{
+        files,
+        state_file::{self, Loaded},
+    },
 };
 
 /// The version of the files' formats.
@@ -92,6 +96,8 @@ pub(super) struct Store {
     saved: Vec<(Key, Record)>,
     /// The open `gossip.json` and the bytes left for changes; `None` if the next write must be a snapshot.
     log: Option<(fs::File, u64)>,
+    /// The open backup of `gossip.json`.
+    backup: Option<fs::File>,
 }
 
 impl Store {
@@ -108,7 +114,8 @@ impl Store {
         let name = saved.records.get(NAME).cloned();
         let is_refused = saved.records.contains_key(REFUSED);
         let peers = state_dir.join("peers.json");
-        Ok(Self { own, peers, generation: saved.generation, name, is_refused, saved: records, log: None })
+        let generation = saved.generation;
+        Ok(Self { own, peers, generation, name, is_refused, saved: records, log: None, backup: None })
     }
 
     /// The saved name and generation, if the node has been renamed since.
@@ -177,6 +184,10 @@ impl Store {
                 file.write_all(&line)?;
                 file.sync_data()?;
                 self.log = Some((file, remaining - line.len() as u64));
+                if let Some(Err(error)) = self.backup.as_mut().map(|backup| backup.write_all(&line)) {
+                    state_file::discard_backup(&self.own, &error);
+                    self.backup = None;
+                }
                 Ok(())
             }
             // The log is full, or not known to be intact.
@@ -197,6 +208,7 @@ impl Store {
         records.extend(self.is_refused.then(|| (REFUSED.to_owned(), String::new())));
         let line = line(&Own { generation, records })?;
         files::replace(&self.own, &line)?;
+        self.backup = state_file::write_backup(&self.own, &line);
         let file = fs::OpenOptions::new().append(true).open(&self.own)?;
         self.log = Some((file, MIN_LOG_BYTES.max(line.len() as u64)));
         Ok(())
@@ -229,7 +241,7 @@ impl Store {
                 (name, Peer { generation: set.generation, records })
             })
             .collect();
-        files::replace(&self.peers, &line(&peers)?)
+        state_file::replace(&self.peers, &line(&peers)?)
     }
 }
 
@@ -247,10 +259,32 @@ fn parse(texts: &Texts) -> BTreeMap<Key, Record> {
     texts.iter().filter_map(record).collect()
 }
 
-/// Loads this node's records; empty if there is no file. Corrupt lines are skipped. A truncated last line is harmless,
-/// because it was never published.
+/// Loads this node's records from the file or from its backup; empty if there is neither.
 fn read_own(path: &Path) -> io::Result<Own> {
-    let Some(text) = read_file(path)? else { return Ok(Own::default()) };
+    let backup = fs::read(state_file::backup_path(path)).unwrap_or_default();
+    let text = state_file::read_bytes(path)?;
+    let (own, is_intact) = replay(text.as_deref().unwrap_or_default());
+    if text.is_some() && !is_intact {
+        set_aside(path)?;
+    }
+    // The backup is written last, so it has more lines only if the file has lost its end.
+    let is_truncated = text.is_some_and(|text| {
+        let complete = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let intact = if complete > 0 { &text[..complete] } else { &text };
+        backup.len() > intact.len() && backup.starts_with(intact)
+    });
+    if (is_truncated || !is_intact)
+        && let (restored, true) = replay(&backup)
+    {
+        tracing::warn!(file = %path.display(), "the file is missing or corrupt; using its backup");
+        return Ok(restored);
+    }
+    Ok(own)
+}
+
+/// Applies the changes to the snapshot, and returns whether all lines were intact. Corrupt lines are skipped. A
+/// truncated last line is harmless, because it was never published.
+fn replay(text: &[u8]) -> (Own, bool) {
     let mut lines = text.split_inclusive(|byte| *byte == b'\n');
     let own: Option<Own> = lines.next().and_then(content);
     let (mut is_intact, mut own) = (own.is_some(), own.unwrap_or_default());
@@ -260,10 +294,7 @@ fn read_own(path: &Path) -> io::Result<Own> {
             None => is_intact &= !line.ends_with(b"\n"),
         }
     }
-    if !is_intact {
-        set_aside(path)?;
-    }
-    Ok(own)
+    (own, is_intact)
 }
 
 /// Whether `path` still refers to the open file.
@@ -281,21 +312,12 @@ fn change(records: &mut Texts, changed: Changed) {
     }
 }
 
-/// The content of a file; `None` if it is missing or corrupt.
+/// The content of a file; `None` if it and its backup are missing or corrupt.
 fn read<T: Serialize + DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    let Some(text) = read_file(path)? else { return Ok(None) };
-    let content = content(&text);
-    if content.is_none() {
-        set_aside(path)?;
-    }
-    Ok(content)
-}
-
-fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
+    match state_file::load(path, content)? {
+        Loaded::Found(content) => Ok(Some(content)),
+        Loaded::Missing => Ok(None),
+        Loaded::Corrupt => set_aside(path).map(|()| None),
     }
 }
 

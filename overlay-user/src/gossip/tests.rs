@@ -48,6 +48,7 @@ impl World {
             counters: Arc::default(),
             rtts: Arc::new(BTreeMap::new),
             probes: Probes::default(),
+            has_device: |_| false,
         }
     }
 

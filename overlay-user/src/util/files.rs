@@ -79,17 +79,19 @@ pub(crate) fn set_aside(path: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Removes a file, its temporary file and its corrupt copies.
+/// Removes a file, its backup, their temporary files and its corrupt copies.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     let aside = (1..=MAX_ASIDE).map(|number| with_suffix(path, &format!("unreadable-{number}")));
-    for path in [path.to_owned(), with_suffix(path, "new")].into_iter().chain(aside) {
+    // The backup goes first, because it would restore the file.
+    let copies = ["bak", "bak.new", "new"].map(|extension| with_suffix(path, extension));
+    for path in copies.into_iter().chain([path.to_owned()]).chain(aside) {
         ignore_missing(fs::remove_file(path))?;
     }
     Ok(())
 }
 
 /// Appends an extension to a path.
-fn with_suffix(path: &Path, extension: &str) -> PathBuf {
+pub(super) fn with_suffix(path: &Path, extension: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
     name.push(extension);

@@ -98,5 +98,6 @@ fn options(spec: NodeSpec, seeds: &[SocketAddr], key: &Key, dir: &Path) -> Optio
         keys: Vec::new(),
         rtts: Arc::new(move || transport.rtts()),
         probes: Probes::default(),
+        has_device: |_| false,
     }
 }

@@ -111,6 +111,7 @@ async fn run_nodes(
             counters,
             rtts: Arc::new(move || transport.rtts()),
             probes: Probes::default(),
+            has_device: |_| false,
         };
         let node = Gossip::join(options).await.expect("joins");
         while !node.with_cluster(|cluster| cluster.networks.contains_key(BLUE)).await {

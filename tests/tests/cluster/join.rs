@@ -152,7 +152,7 @@ fn node_rejoins_after_state_loss_and_clock_skew() {
     fleet.wait_connected();
     let ahead = start_of(&gossip);
     fleet.lab.hosts[host].kill_agent().expect("killed");
-    for file in ["gossip.json", "peers.json"] {
+    for file in ["gossip.json", "gossip.json.bak", "peers.json", "peers.json.bak"] {
         fs::remove_file(gossip.with_file_name(file)).expect("it was there");
     }
     for other in fleet.others(&[host]) {

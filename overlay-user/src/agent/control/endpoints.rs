@@ -49,8 +49,11 @@ impl Handle {
             EndpointSource::Cluster(allocator) => {
                 let requested = request::endpoint(add, &allocator.network(&add.network).await?)?;
                 let unbound = {
-                    let agent = self.agent.lock().await;
-                    agent.endpoints.find_unbound(&requested, &agent.state)
+                    let mut agent = self.agent.lock().await;
+                    // The state may still list an endpoint that the engine has released.
+                    agent.apply_changes().await;
+                    let found = agent.endpoints.find_unbound(&requested, &agent.state);
+                    found.filter(|id| add.host || !host::is_required(id, &agent.state))
                 };
                 let found = match unbound {
                     Some(id) => (id, false),

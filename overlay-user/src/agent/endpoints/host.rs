@@ -1,9 +1,10 @@
 //! Host endpoints: the host has its own interface in each network with `host`, `egress` or published ports.
 
-use super::Bindings;
+use super::{Binding, Bindings, Endpoints};
 use crate::{
     api::types::EndpointAdd,
-    cluster::{EndpointId, host_name},
+    cluster::{EndpointId, Network, host_name},
+    kernel::{netlink::links::Link, netns::OWN},
     tables::state::State,
 };
 
@@ -35,11 +36,46 @@ pub(in crate::agent) fn unused(state: &State, bindings: &Bindings) -> Vec<Endpoi
     unused.map(|(id, _)| id.clone()).collect()
 }
 
+/// The network of a host endpoint that the agent added by itself.
+fn automatic<'s>(id: &EndpointId, state: &'s State) -> Option<&'s Network> {
+    let cluster = state.cluster()?;
+    let endpoint = cluster.endpoints.get(id)?;
+    cluster.networks.get(id.network()).filter(|_| endpoint.name == Some(host_name(state.node_name())))
+}
+
+/// Whether this is the host's endpoint in a network that needs one.
+pub(in crate::agent) fn is_required(id: &EndpointId, state: &State) -> bool {
+    automatic(id, state).zip(state.cluster()).is_some_and(|(network, cluster)| cluster.has_hosts(network))
+}
+
 /// Whether the agent adds this host endpoint only for published ports.
 pub(super) fn is_published_only(id: &EndpointId, state: &State) -> bool {
-    let Some(cluster) = state.cluster() else { return false };
-    let name = cluster.endpoints.get(id).and_then(|endpoint| endpoint.name.as_deref());
-    let network = cluster.networks.get(id.network());
-    network.is_some_and(|network| !(network.host || network.egress) && cluster.has_hosts(network))
-        && name == Some(host_name(state.node_name()).as_str())
+    automatic(id, state).is_some_and(|network| !(network.host || network.egress)) && is_required(id, state)
+}
+
+impl Endpoints {
+    /// Restricts the host's endpoints to published ports in networks that no longer have `host` or `egress`.
+    pub(in crate::agent) fn restrict_host_endpoints(&mut self, state: &State) {
+        let is_outdated = |(id, binding): &(&EndpointId, &Binding)| {
+            !binding.published_only
+                && automatic(id, state).is_some_and(|network| !(network.host || network.egress))
+        };
+        let outdated = self.bindings.of_host().filter(is_outdated);
+        for (id, binding) in outdated.map(|(id, binding)| (id.clone(), binding.clone())).collect::<Vec<_>>() {
+            self.bindings.update(id, Binding { published_only: true, ..binding });
+        }
+    }
+
+    /// Recreates the lost binding of a device. A container's namespace and interface name stay unknown.
+    pub(super) fn rebind(&mut self, id: &EndpointId, port: &Link, host_end: Option<&Link>, state: &State) {
+        let binding = Binding {
+            netns: host_end.map_or("", |_| OWN).into(),
+            ifname: host_end.map(|end| end.name.clone()).unwrap_or_default(),
+            host_ifname: port.name.clone(),
+            ports: Vec::new(),
+            attachment: None,
+            published_only: host_end.is_some() && is_published_only(id, state),
+        };
+        self.bindings.update(id.clone(), binding);
+    }
 }

@@ -4,7 +4,10 @@ use std::fs;
 
 use super::Agent;
 use crate::{
-    agent::{endpoints::host, firewall::ports},
+    agent::{
+        endpoints::{Binding, host},
+        firewall::ports,
+    },
     api::{
         queue::DetachQueue,
         server::{ApiError, ApiResult},
@@ -12,7 +15,10 @@ use crate::{
     },
     cluster::{EndpointId, EndpointRequest},
     engine::{LocalAllocator, request},
-    kernel::netlink::veth::{Created, VethError, VethSpec},
+    kernel::netlink::{
+        device_index,
+        veth::{Created, VethError, VethSpec},
+    },
     problem::ProblemCode,
     tables::Ifindex,
 };
@@ -37,10 +43,6 @@ impl Agent {
             request::endpoint(add, network)?
         };
         let id = allocator.allocate(&requested)?;
-        if self.state.bound(&id).is_some() && self.endpoints.bindings().get(&id).is_none() {
-            // The host's interface outlived the bindings file.
-            self.unbind(&id).await?;
-        }
         self.apply_changes().await;
         Ok(id)
     }
@@ -132,12 +134,19 @@ impl Agent {
         }
     }
 
-    /// Deletes the devices of endpoints that the cluster no longer assigns to this node.
+    /// Deletes the devices of endpoints that the cluster no longer assigns to this node. A container keeps its device
+    /// if its endpoint was lost instead.
     pub(super) async fn remove_orphans(&mut self) {
         let orphans: Vec<_> = self.state.orphans().map(|(id, ifindex)| (id.clone(), ifindex)).collect();
+        let mut lost = Vec::new();
         for (id, ifindex) in orphans {
             if self.engine.publishes(&id).await {
                 // The endpoint is quarantined: it gets no traffic now, but may take effect again.
+                continue;
+            }
+            if self.recovery.is_enabled() && !self.endpoints.bindings().get(&id).is_some_and(Binding::is_host)
+            {
+                lost.push(id);
                 continue;
             }
             tracing::warn!(endpoint = %id, "not in the cluster any more; its interface is removed");
@@ -145,21 +154,16 @@ impl Agent {
                 tracing::warn!(%ifindex, %error, "cannot delete a veth");
             }
         }
-    }
-
-    /// Releases the endpoints whose containers exited while no agent was running.
-    pub(super) async fn release_unbound(&self) {
-        for id in self.engine.own_endpoints().await {
-            if self.state.bound(&id).is_none() {
-                tracing::warn!(endpoint = %id, "its container is gone; the endpoint is deleted");
-                self.engine.release_endpoint(&id).await;
-            }
-        }
+        let problem = self.recovery.problem(&lost, |device| device_index(device).is_some());
+        self.health.update(ProblemCode::EndpointLost, problem);
     }
 
     /// Removes unused host endpoints, and updates what depends on the host's interfaces. `error` is the first failure
     /// to create a missing one.
     pub(in crate::agent) async fn sync_host_endpoints(&mut self, error: Option<String>) {
+        if self.recovery.is_enabled() {
+            self.endpoints.restrict_host_endpoints(&self.state);
+        }
         for id in host::unused(&self.state, self.endpoints.bindings()) {
             if self.unbind(&id).await.is_ok() {
                 self.engine.release_endpoint(&id).await;

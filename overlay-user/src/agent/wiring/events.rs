@@ -27,6 +27,7 @@ impl Agent {
     }
 
     async fn handle_event(&mut self, event: Event) {
+        let event = self.recovery.check(event, &self.state);
         log(&event, &self.state);
         self.health.record_event(self.state.cluster(), &event);
         let moved = self.endpoints.find_moves(&event, &self.state);
@@ -52,10 +53,11 @@ impl Agent {
         }
         let is_first = self.state.cluster().is_none() && matches!(event, Event::Cluster(_));
         self.state.apply(event);
-        if is_first {
-            // The agent started without a cluster, so it could not match the devices to endpoints.
-            match self.endpoints.restore(&mut self.state, &self.host).await {
-                Ok(()) => self.release_unbound().await,
+        if is_first || self.recovery.is_pending() {
+            // The agent started without these networks, so it could not match the devices to endpoints.
+            match self.adopt_devices().await {
+                Ok(()) if is_first => self.release_unbound().await,
+                Ok(()) => {}
                 Err(error) => tracing::warn!(%error, "cannot list the network devices"),
             }
         }

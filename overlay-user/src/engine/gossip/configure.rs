@@ -4,7 +4,10 @@ use anyhow::bail;
 
 use crate::{
     config::{Config, Engine},
-    gossip::{bootstrap, transport::JoinToken},
+    gossip::{
+        bootstrap::{self, BootstrapError},
+        transport::JoinToken,
+    },
     paths::Paths,
 };
 
@@ -12,7 +15,11 @@ use crate::{
 pub(crate) fn load_config(paths: &Paths, join: Option<&str>, insecure: bool) -> anyhow::Result<Config> {
     let token: Option<JoinToken> = join.map(|token| token.trim().parse()).transpose()?;
     let mut seeds = token.as_ref().map_or_else(Vec::new, |token| token.seeds().to_vec());
-    seeds.extend(bootstrap::seeds(&paths.state_dir)?);
+    match bootstrap::seeds(&paths.state_dir) {
+        // The token replaces them.
+        Err(BootstrapError::CorruptSeeds { .. }) if token.is_some() => {}
+        saved => seeds.extend(saved?),
+    }
     let mut config = if !paths.config.exists() && !seeds.is_empty() {
         let vtep = bootstrap::own_address(&seeds)?;
         Config::for_join(vtep).map_err(|error| {

@@ -115,6 +115,10 @@ impl ClusterAllocator for GossipEngine {
         })
     }
 
+    async fn recover(&self, id: &EndpointId, installed: EndpointRequest) -> ApiResult<()> {
+        Ok(self.gossip.recover_endpoint(id, installed).await?)
+    }
+
     async fn delete(&self, id: &EndpointId) -> ApiResult<()> {
         Ok(self.gossip.delete_endpoint(id).await?)
     }

@@ -67,6 +67,30 @@ fn three() -> tempfile::TempDir {
     dir
 }
 
+/// Like `three`, as a release without backups leaves it.
+fn three_without_backup() -> tempfile::TempDir {
+    let dir = three();
+    fs::remove_file(dir.path().join("gossip.json.bak")).expect("it is there");
+    dir
+}
+
+#[test]
+fn the_backup_replaces_a_truncated_corrupt_or_missing_file() {
+    let dir = three();
+    let path = dir.path().join("gossip.json");
+    let text = fs::read(&path).expect("read");
+    for offset in 0..text.len() {
+        let mut flipped = text.clone();
+        flipped[offset] ^= 1;
+        for damaged in [&text[..offset], &flipped] {
+            fs::write(&path, damaged).expect("written");
+            assert_eq!(saved(dir.path()), keys(&[2, 3]), "byte {offset}");
+        }
+    }
+    crate::util::files::ignore_missing(fs::remove_file(&path)).expect("removed");
+    assert_eq!(saved(dir.path()), keys(&[2, 3]));
+}
+
 #[test]
 fn changes_are_appended_as_lines() {
     let dir = three();
@@ -77,7 +101,7 @@ fn changes_are_appended_as_lines() {
 
 #[test]
 fn truncated_file_keeps_all_published_changes() {
-    let dir = three();
+    let dir = three_without_backup();
     let path = dir.path().join("gossip.json");
     let text = fs::read(&path).expect("read");
     let ends: Vec<usize> =
@@ -103,7 +127,7 @@ fn truncated_file_keeps_all_published_changes() {
 
 #[test]
 fn corrupt_line_is_skipped_and_the_file_set_aside() {
-    let dir = three();
+    let dir = three_without_backup();
     let path = dir.path().join("gossip.json");
     let mut text = fs::read(&path).expect("read");
     let second = text.iter().position(|byte| *byte == b'\n').expect("an end") + 1;

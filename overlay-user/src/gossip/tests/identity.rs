@@ -90,6 +90,27 @@ async fn cloned_host_does_not_take_over_endpoints() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn node_without_state_recovers_the_endpoints_that_have_a_device() {
+    let world = World::new();
+    let mut nodes = three(&world).await;
+    let named = EndpointRequest { name: Some("db".to_owned()), ..request(&["10.1.0.4"]) };
+    let id = nodes[2].add_endpoint(&named).await.expect("added");
+    agree(&nodes, 4).await;
+    let before = nodes[0].view().await.cluster.endpoints[&id].clone();
+    nodes.pop().expect("three").stop().await;
+    let options = Options { has_device: |id| id.to_string() == "blue.02420a010004", ..world.options(3) };
+    let generation = store::Store::open(&options.state_dir).expect("opened").generation();
+    std::fs::remove_dir_all(&options.state_dir).expect("removed");
+    // The wall clock does not advance with the paused one.
+    let mut empty = store::Store::open(&options.state_dir).expect("opened");
+    empty.save(generation, std::iter::empty()).expect("kept");
+    nodes.push(Gossip::join(options).await.expect("joins"));
+    assert_eq!(nodes[2].own_endpoints().await, std::slice::from_ref(&id));
+    agree(&nodes, 3).await;
+    assert_eq!(nodes[0].view().await.cluster.endpoints[&id], before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn peers_learn_a_new_address() {
     let world = World::new();
     let nodes = three(&world).await;

@@ -97,6 +97,11 @@ impl Machine {
         Ok(id)
     }
 
+    /// Publishes a lost endpoint of this node with its original claim.
+    pub fn recover_endpoint(&mut self, id: &EndpointId, record: EndpointRecord) {
+        self.publish(Key::Endpoint(id.clone()), Some(Record::Endpoint(record)));
+    }
+
     /// Sets the container name and service name of a local endpoint.
     ///
     /// # Errors

@@ -1,0 +1,47 @@
+//! Matches the devices of the previous agent to the engine's endpoints.
+
+use std::sync::Arc;
+
+use super::{Agent, events::log};
+use crate::{agent::endpoints::host, engine::EndpointSource, kernel::netlink::socket::RtnlError};
+
+impl Agent {
+    /// Adopts the devices that exist, and recreates their endpoints if the engine has lost them.
+    pub(super) async fn adopt_devices(&mut self) -> Result<(), RtnlError> {
+        let engine = Arc::clone(&self.engine);
+        let requests = self.recovery.requests(&self.state);
+        if let EndpointSource::Cluster(allocator) = engine.endpoint_source() {
+            for (id, request) in requests {
+                match allocator.recover(&id, request).await {
+                    Ok(()) => self.recovery.recovered(&id),
+                    Err(error) => tracing::warn!(endpoint = %id, "cannot recover it: {}", error.message),
+                }
+            }
+        }
+        self.read_own_changes().await;
+        self.endpoints.restore(&mut self.state, &self.host).await
+    }
+
+    /// Releases the endpoints whose containers exited while no agent was running. The host keeps its addresses, so that
+    /// it does not take that of a container that is about to return.
+    pub(super) async fn release_unbound(&mut self) {
+        for id in self.engine.own_endpoints().await {
+            if self.state.bound(&id).is_none() && !host::is_required(&id, &self.state) {
+                tracing::warn!(endpoint = %id, "its container is gone; the endpoint is deleted");
+                self.engine.release_endpoint(&id).await;
+            }
+        }
+        self.read_own_changes().await;
+    }
+
+    /// Updates the state after a write to an engine that stores endpoints. The caller must sync.
+    async fn read_own_changes(&mut self) {
+        if self.recovery.is_enabled() && self.state.cluster().is_some() {
+            for event in self.engine.changes().await {
+                log(&event, &self.state);
+                self.health.record_event(self.state.cluster(), &event);
+                self.state.apply(event);
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! An agent starts with damaged state files while its containers run, or after a reboot.
+
+use std::{fs, path::PathBuf};
+
+use overlay_lab::{Load, figure};
+use overlay_tests::{
+    fleet::{Fleet, until},
+    support::{container, endpoint, veths},
+};
+use serde_json::Value;
+
+use crate::site::{ROUTED, TIMEOUT, fleet, host_address, ok, wait_healthy, wait_reaches};
+
+/// The files that have a backup.
+const FILES: [&str; 4] = ["gossip.json", "peers.json", "bindings.json", "join.json"];
+
+fn state_file(fleet: &Fleet, host: usize, name: &str) -> PathBuf {
+    fleet.lab.hosts[host].dir.join("state").join(name)
+}
+
+/// Removes a host's files and their backups, except the seeds.
+fn lose_state(fleet: &Fleet, host: usize) {
+    for name in &FILES[..3] {
+        for name in [(*name).to_owned(), format!("{name}.bak")] {
+            fs::remove_file(state_file(fleet, host, &name)).expect("it is there");
+        }
+    }
+}
+
+/// The indices of a host's ports, which change if a device is created again.
+fn devices(fleet: &Fleet, host: usize) -> Vec<Value> {
+    veths(&fleet.lab.hosts[host].netns).into_values().map(|link| link["ifindex"].clone()).collect()
+}
+
+#[test]
+fn containers_keep_their_traffic_when_state_files_are_lost() {
+    let mut fleet = fleet("lost", &format!("{ROUTED} --host"), &[(0, "a"), (1, "b")]);
+    let own = host_address(&fleet, 1);
+    host_address(&fleet, 0);
+    fleet.wait_agreed(&[0, 1], 4, TIMEOUT);
+    let (listed, ports, b) = (fleet.list(0), devices(&fleet, 1), endpoint(&fleet.lab.hosts[1], "b"));
+    let load = Load::with_rate(&fleet.lab, "a", "b", 500).expect("a load");
+
+    fleet.lab.hosts[1].stop_agent().expect("stopped");
+    for (name, content) in FILES.into_iter().zip(["", "{", "\0\0\0\0", ""]) {
+        fs::write(state_file(&fleet, 1, name), content).expect("written");
+    }
+    fleet.lab.hosts[1].start_agent().expect("started");
+    assert_eq!(endpoint(&fleet.lab.hosts[1], "b"), b, "restored from the backups");
+
+    fleet.lab.hosts[1].stop_agent().expect("stopped");
+    lose_state(&fleet, 1);
+    fleet.lab.hosts[1].start_agent().expect("started");
+    assert_eq!(endpoint(&fleet.lab.hosts[1], "b")["state"], "ready", "restored from the peer");
+    assert_eq!(host_address(&fleet, 1), own);
+    wait_healthy(&fleet);
+    let report = load.stop().expect("counted");
+    report.assert_clean();
+    assert_eq!((fleet.list(0), fleet.list(1), devices(&fleet, 1)), (listed.clone(), listed, ports));
+    assert!(container(&fleet.lab, "a").netns.ping(own), "the host's interface works");
+}
+
+#[test]
+fn endpoints_are_recovered_from_the_kernel_when_no_node_has_them() {
+    let mut fleet = fleet("kernel", ROUTED, &[(0, "a"), (0, "b"), (1, "c")]);
+    let (listed, ports) = (fleet.list(0), devices(&fleet, 0));
+    for host in fleet.all() {
+        fleet.lab.hosts[host].stop_agent().expect("stopped");
+    }
+    lose_state(&fleet, 0);
+    let load = Load::with_rate(&fleet.lab, "a", "c", 500).expect("a load");
+    fleet.lab.hosts[0].start_agent().expect("started");
+    let codes = || fleet.status(0).problems.into_iter().map(|problem| problem.code).collect::<Vec<_>>();
+    until("the loss is reported", TIMEOUT, || codes().iter().any(|code| code == "endpoint_lost"));
+    assert!(container(&fleet.lab, "a").netns.ping(container(&fleet.lab, "b").ips[0]));
+    load.stop().expect("counted").assert_clean();
+
+    // The second host remembers the network, but cannot relay the records of a generation that it never heard from.
+    fleet.lab.hosts[1].start_agent().expect("started");
+    until("the endpoints are back", TIMEOUT, || fleet.list(0) == listed);
+    wait_healthy(&fleet);
+    for to in ["b", "c"] {
+        wait_reaches(&fleet, "a", to);
+    }
+    assert_eq!(devices(&fleet, 0), ports);
+    ok(&fleet.lab.hosts[0], "endpoint delete blue.02420a01c801");
+    assert_eq!(devices(&fleet, 0).len(), ports.len() - 1, "control: a deletion removes the device");
+}
+
+#[test]
+fn a_container_gets_its_old_address_right_after_a_reboot() {
+    let mut fleet = fleet("reboot", &format!("{ROUTED} --host"), &[(0, "a"), (1, "b")]);
+    let own = host_address(&fleet, 1);
+    ok(&fleet.lab.hosts[1], "service add db --network blue --endpoint b");
+    fleet.lab.hosts[1].kill_agent().expect("killed");
+    for device in veths(&fleet.lab.hosts[1].netns).keys().filter(|name| !name.starts_with("ov-")) {
+        fleet.lab.hosts[1].netns.ip(&format!("link delete {device}")).expect("deleted");
+    }
+    fs::remove_dir_all(&fleet.lab.hosts[1].pin_dir).expect("removed");
+    fleet.lab.hosts[1].start_agent().expect("started");
+    fleet.lab.bind(container(&fleet.lab, "b")).expect("attached at the first try");
+    let took = until("the host has its interface", TIMEOUT, || {
+        let problems = fleet.status(1).problems;
+        assert!(problems.iter().all(|problem| !problem.message.contains("claimed")), "{problems:?}");
+        fleet.lab.hosts[1].netns.ip("link show ov-42").is_ok()
+    });
+    figure("reboot", "wait for the host's interface", overlay_tests::fleet::millis(took));
+    assert_eq!(host_address(&fleet, 1), own);
+    wait_reaches(&fleet, "a", "b");
+    let service = ok(&fleet.lab.hosts[1], "service show db");
+    assert_eq!(service["backends"][0]["state"], "ready", "it is the same backend");
+}
