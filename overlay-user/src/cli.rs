@@ -11,6 +11,7 @@ mod key;
 mod man_pages;
 #[cfg(test)]
 mod manual;
+mod network;
 mod output;
 mod publish;
 mod resource;

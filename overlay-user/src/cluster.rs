@@ -57,7 +57,8 @@ pub use self::{
     request::{EndpointRequest, InvalidAddress},
     route::{InvalidRoute, Route, RouteError, RouteGraph},
     service::{
-        Backends, Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceId, ServicePort, vip_mac,
+        BackendIdentity, Backends, Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceEdit,
+        ServiceId, ServicePort, vip_mac,
     },
     snippet::{endpoint_block, network_block, publish_line, routes_line, service_block},
     vteps::Vteps,
@@ -159,6 +160,8 @@ pub struct Endpoint {
     pub ips: Vec<IpAddr>,
     /// Its MAC address.
     pub mac: MacAddr,
+    /// Distinguishes the endpoints that have the same ID one after another; 0 if the engine does not.
+    pub instance: u64,
     /// An optional name to refer to it by.
     pub name: Option<String>,
     /// The service that its container belongs to.

@@ -17,12 +17,12 @@ use crate::{
         types::{
             Accepted, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd, EndpointLabels,
             IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased,
-            NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish,
-            PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo,
-            ServicePut, Status, Table,
+            NetworkCreate, NetworkInfo, NetworkLabel, NetworkUpdate, NodeInfo, NodeKey, Notes, Ping,
+            PortsPublish, PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row,
+            ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate, Status, Table,
         },
     },
-    cluster::InvalidPort,
+    cluster::{InvalidPort, ServiceId},
     engine::{Edit, Engine, Feature, request},
     kernel::{datapath::Datapath as _, netns::NamespaceFds},
 };
@@ -126,6 +126,12 @@ impl Control for Handle {
         self.network(name).await
     }
 
+    async fn network_update(&self, name: String, update: NetworkUpdate) -> ApiResult<NetworkInfo> {
+        let name = self.network(name).await?.name;
+        self.update_network(&name, update).await?;
+        self.network(name).await
+    }
+
     async fn network_label(&self, name: String, label: NetworkLabel) -> ApiResult<NetworkInfo> {
         self.edit(Edit::LabelNetwork { name: name.clone(), label: label.label }).await?;
         self.network(name).await
@@ -214,6 +220,13 @@ impl Control for Handle {
 
     async fn service_put(&self, id: String, put: ServicePut) -> ApiResult<ServiceInfo> {
         self.edit(Edit::PutService(id.clone(), put)).await?;
+        self.service(id).await
+    }
+
+    async fn service_update(&self, id: String, update: ServiceUpdate) -> ApiResult<ServiceInfo> {
+        let ServiceInfo { id, network, name, .. } = self.service(id).await?;
+        let parsed = ServiceId::new(&network, &name).map_err(|error| ApiError::invalid(error.to_string()))?;
+        self.edit(Edit::UpdateService(parsed, update)).await?;
         self.service(id).await
     }
 

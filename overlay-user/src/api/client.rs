@@ -85,9 +85,16 @@ impl Client {
         fds: &[BorrowedFd<'_>],
         timeout: Duration,
     ) -> Result<T, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| ClientError::Broken(error.to_string()))?;
-        let body = self.exchange(Method::POST, path, body.into(), fds, timeout).await?;
-        parse(&body)
+        parse(&self.exchange(Method::POST, path, serialize(body)?, fds, timeout).await?)
+    }
+
+    /// Sends a PATCH request.
+    pub async fn patch<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
+        parse(&self.exchange(Method::PATCH, path, serialize(body)?, &[], ATTACH_TIMEOUT).await?)
     }
 
     /// Sends a DELETE request.
@@ -158,6 +165,10 @@ impl Client {
             ClientError::Broken(error.to_string())
         }
     }
+}
+
+fn serialize(body: &impl Serialize) -> Result<Bytes, ClientError> {
+    serde_json::to_vec(body).map(Bytes::from).map_err(|error| ClientError::Broken(error.to_string()))
 }
 
 /// Parses a response body.

@@ -6,9 +6,9 @@ use super::{
     types::{
         Accepted, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd, EndpointLabels, IpamFault,
         IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate,
-        NetworkInfo, NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish, PublishedCreate,
-        PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, Status,
-        Table,
+        NetworkInfo, NetworkLabel, NetworkUpdate, NodeInfo, NodeKey, Notes, Ping, PortsPublish,
+        PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo,
+        ServicePut, ServiceUpdate, Status, Table,
     },
 };
 use crate::kernel::netns::NamespaceFds;
@@ -27,6 +27,12 @@ pub trait Control: RuntimeControl + Clone + Send + Sync + 'static {
     fn network(&self, name: String) -> impl Future<Output = ApiResult<NetworkInfo>> + Send;
     /// Creates a network.
     fn network_create(&self, create: NetworkCreate) -> impl Future<Output = ApiResult<NetworkInfo>> + Send;
+    /// Changes a network in place.
+    fn network_update(
+        &self,
+        name: String,
+        update: NetworkUpdate,
+    ) -> impl Future<Output = ApiResult<NetworkInfo>> + Send;
     /// Deletes a network.
     fn network_delete(&self, name: String) -> impl Future<Output = ApiResult<()>> + Send;
     /// All endpoints.
@@ -70,6 +76,12 @@ pub trait Control: RuntimeControl + Clone + Send + Sync + 'static {
     /// Creates or replaces a service from a store that several nodes read.
     fn service_put(&self, id: String, put: ServicePut)
     -> impl Future<Output = ApiResult<ServiceInfo>> + Send;
+    /// Changes a service in place.
+    fn service_update(
+        &self,
+        id: String,
+        update: ServiceUpdate,
+    ) -> impl Future<Output = ApiResult<ServiceInfo>> + Send;
     /// Deletes a service.
     fn service_delete(&self, id: String) -> impl Future<Output = ApiResult<()>> + Send;
     /// All routes between networks.

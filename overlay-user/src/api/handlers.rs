@@ -7,6 +7,7 @@ pub(super) mod published;
 pub(super) mod routes;
 pub(super) mod runtime;
 pub(super) mod services;
+pub(super) mod updates;
 
 use super::{
     control::Control,

@@ -26,8 +26,8 @@ impl Document {
     /// Adds the error responses and the standard key names to the document that the router generated.
     pub(super) fn new(mut api: OpenApi) -> Self {
         for path in api.paths.paths.values_mut() {
-            let PathItem { get, post, delete, .. } = path;
-            for (operation, mutates) in [(get, false), (post, true), (delete, true)] {
+            let PathItem { get, post, patch, delete, .. } = path;
+            for (operation, mutates) in [(get, false), (post, true), (patch, true), (delete, true)] {
                 if let Some(operation) = operation {
                     add_error_responses(operation, mutates);
                 }

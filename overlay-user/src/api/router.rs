@@ -42,7 +42,7 @@ pub(super) fn router<C: Control>(control: C, admins: Admins) -> Router {
         .routes(routes!(handlers::dump))
         .routes(routes!(handlers::connections::connections))
         .routes(routes!(handlers::networks, handlers::network_create))
-        .routes(routes!(handlers::network, handlers::network_delete))
+        .routes(routes!(handlers::network, handlers::updates::network_update, handlers::network_delete))
         .routes(routes!(handlers::endpoints, handlers::endpoint_add))
         .routes(routes!(handlers::endpoint, handlers::endpoint_delete))
         .routes(routes!(handlers::endpoints::endpoint_labels))
@@ -51,6 +51,7 @@ pub(super) fn router<C: Control>(control: C, admins: Admins) -> Router {
         .routes(routes!(
             handlers::services::service,
             handlers::services::service_put,
+            handlers::updates::service_update,
             handlers::services::service_delete
         ))
         .routes(routes!(handlers::published::published, handlers::published::published_create))

@@ -7,6 +7,7 @@ mod fake;
 mod openapi;
 mod overload;
 mod runtime;
+mod samples;
 
 use super::{
     access::Admins,
@@ -20,7 +21,8 @@ use super::{
     },
 };
 use crate::util::fds::{recv_with_fds, send_with_fds};
-use fake::{Fake, blue, change, drops, ipam, key, node, node_key, published, route, rows, status, web, www};
+use fake::Fake;
+use samples::{blue, change, drops, ipam, key, node, node_key, published, route, rows, status, web, www};
 use std::{
     fs::File,
     io::{Read as _, Write as _},

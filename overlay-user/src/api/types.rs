@@ -12,6 +12,7 @@ mod port;
 mod published;
 mod route;
 mod service;
+mod update;
 
 pub use attachment::{Attachment, AttachmentInfo};
 pub use cluster::{
@@ -31,6 +32,7 @@ pub use route::{RouteCreate, RouteInfo};
 pub use service::{
     BackendInfo, BackendState, LabelledEndpoint, PortInfo, ServiceCreate, ServiceInfo, ServicePut,
 };
+pub use update::{NetworkUpdate, ServiceUpdate};
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

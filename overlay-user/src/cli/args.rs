@@ -3,6 +3,7 @@
 mod connections;
 mod docker;
 mod key;
+mod network;
 mod parse;
 mod publish;
 mod route;
@@ -12,13 +13,14 @@ pub(super) use self::{
     connections::Connections,
     docker::{Docker, Gc},
     key::Key,
+    network::{Network, NetworkCreate, NetworkUpdate},
     publish::{Publish, PublishAdd},
     route::{Pair, Route},
-    service::{Service, ServiceAdd},
+    service::{Service, ServiceAdd, ServiceUpdate},
 };
 use crate::{agent::AgentArgs, api::types::Table, paths::Paths};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use std::{net::IpAddr, path::PathBuf};
+use std::path::PathBuf;
 
 #[derive(Debug, Parser)]
 #[command(name = "overlay", version, about = "An eBPF VXLAN overlay network for containers")]
@@ -44,7 +46,7 @@ pub(super) enum Command {
     /// Show node status (exit code 0: healthy, 1: degraded, 2: agent not responding)
     #[command(after_help = "Example: overlay status -o json")]
     Status(Output),
-    /// Create, list, show and delete networks
+    /// Create, update, list, show and delete networks
     #[command(subcommand, after_help = "Example: overlay network list")]
     Network(Network),
     /// Add, list and delete routes between networks
@@ -53,7 +55,7 @@ pub(super) enum Command {
     /// Attach, list, show and detach containers
     #[command(subcommand, after_help = "Example: overlay endpoint list")]
     Endpoint(Endpoint),
-    /// Add, list, show and delete load-balanced services
+    /// Add, update, list, show and delete load-balanced services
     #[command(subcommand, after_help = "Example: overlay service list")]
     Service(Service),
     /// Publish, list and unpublish service ports
@@ -198,58 +200,6 @@ pub(super) enum ClusterKey {
     #[command(after_help = "Example: overlay cluster key remove 1a2b3c4d")]
     #[command(mut_arg("name", |arg| arg.value_name("ID")))]
     Remove(Named),
-}
-
-#[derive(Debug, Subcommand)]
-pub(super) enum Network {
-    /// Create a network
-    #[command(after_help = "Example: overlay network create blue --vni 42 --subnet 10.1.0.0/24")]
-    Create(NetworkCreate),
-    /// List networks
-    #[command(after_help = "Example: overlay network list -o json")]
-    List(Output),
-    /// Show details of a network
-    #[command(after_help = "Example: overlay network show blue")]
-    Show(Named),
-    /// Delete a network
-    #[command(after_help = "Example: overlay network delete blue")]
-    Delete(Named),
-}
-
-#[derive(Debug, Args)]
-pub(super) struct NetworkCreate {
-    /// Network name
-    pub(super) name: String,
-    /// VXLAN network identifier, 1 to 16777215 [default: a free VNI]
-    #[arg(long, value_name = "N", value_parser = parse::vni)]
-    pub(super) vni: Option<u32>,
-    /// Subnet in CIDR notation (repeatable)
-    #[arg(long = "subnet", value_name = "CIDR", value_parser = parse::cidr)]
-    pub(super) subnets: Vec<String>,
-    /// Gateway address, served by every node for its local containers (repeatable)
-    #[arg(long = "gateway", value_name = "IP")]
-    pub(super) gateways: Vec<IpAddr>,
-    /// Endpoint MTU [default: derived from the underlay MTU]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(68..))]
-    pub(super) mtu: Option<u16>,
-    /// Encrypt traffic between nodes with WireGuard, and drop what cannot be encrypted
-    #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    pub(super) encrypted: Option<bool>,
-    /// Disable egress, even if other networks on the host have it
-    #[arg(long)]
-    pub(super) internal: bool,
-    /// Give every node an address in the network, so that hosts and containers can reach each other
-    #[arg(long)]
-    pub(super) host: bool,
-    /// Enable egress, masqueraded to the address of the container's host
-    #[arg(long, requires = "gateways", conflicts_with = "internal")]
-    pub(super) egress: bool,
-    /// Disable broadcast and multicast forwarding
-    #[arg(long)]
-    pub(super) no_multicast: bool,
-    #[command(flatten)]
-    pub(super) output: Output,
 }
 
 #[derive(Debug, Subcommand)]

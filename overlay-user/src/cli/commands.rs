@@ -2,10 +2,10 @@
 
 use super::{
     args::{
-        self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Network,
-        NetworkCreate, Node, Output, Prefix,
+        self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Node, Output,
+        Prefix,
     },
-    connections, key, output, publish, resource, route, service, status,
+    connections, key, network, output, publish, resource, route, service, status,
 };
 use crate::{
     api::{
@@ -13,7 +13,7 @@ use crate::{
         socket_path,
         types::{
             self, Accepted, Change, DropInfo, Health, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled,
-            LabelledEndpoint, NetworkInfo, Reserve, Status, Table,
+            LabelledEndpoint, Reserve, Status, Table,
         },
     },
     kernel::netns,
@@ -65,7 +65,7 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
     let client = client(paths);
     block_on(async {
         match command {
-            Command::Network(command) => network(&client, command).await,
+            Command::Network(command) => network::run(&client, command).await,
             Command::Route(command) => route::run(&client, command).await,
             Command::Endpoint(command) => endpoint(&client, command).await,
             Command::Service(command) => service::run(&client, command).await,
@@ -111,45 +111,6 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             | Command::NetnsHelper { .. } => unreachable!("dispatched before"),
         }
     })
-}
-
-async fn network(client: &Client, command: &Network) -> anyhow::Result<String> {
-    match command {
-        Network::Create(NetworkCreate {
-            name,
-            vni,
-            subnets,
-            gateways,
-            mtu,
-            encrypted,
-            internal,
-            host,
-            egress,
-            no_multicast,
-            output,
-        }) => {
-            let create = types::NetworkCreate {
-                name: name.clone(),
-                vni: *vni,
-                subnets: subnets.clone(),
-                gateways: gateways.iter().map(ToString::to_string).collect(),
-                mtu: *mtu,
-                encrypted: *encrypted,
-                internal: *internal,
-                host: *host,
-                egress: *egress,
-                no_multicast: *no_multicast,
-                reserves_gateway: false,
-            };
-            let created: NetworkInfo = client.post("/v1/networks", &create, &[], TIMEOUT).await?;
-            output::render(*output, &created, output::network)
-        }
-        Network::List(output) => resource::list(client, "/v1/networks", *output, output::networks).await,
-        Network::Show(named) => resource::show(client, "/v1/networks", named, output::network).await,
-        Network::Delete(Named { name, output }) => {
-            resource::delete(client, "/v1/networks", name, *output).await
-        }
-    }
 }
 
 async fn endpoint(client: &Client, command: &Endpoint) -> anyhow::Result<String> {

@@ -30,7 +30,9 @@ fn rows(command: &Command, path: &str) -> String {
     if !below.is_empty() {
         return below;
     }
-    let shown = |arg: &&Arg| !arg.is_global_set() && !matches!(arg.get_id().as_str(), "format" | "help");
+    let shown = |arg: &&Arg| {
+        !arg.is_global_set() && !arg.is_hide_set() && !matches!(arg.get_id().as_str(), "format" | "help")
+    };
     let (positional, flags): (Vec<_>, Vec<_>) =
         command.get_arguments().filter(shown).partition(|arg| arg.is_positional());
     let words: String =

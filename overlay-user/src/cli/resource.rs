@@ -1,6 +1,6 @@
-//! List, show and delete, which work the same way for every collection of the API.
+//! List, show, update and delete, which work the same way for every collection of the API.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -29,6 +29,24 @@ pub(super) async fn show<T: DeserializeOwned + Serialize>(
 ) -> Result<String> {
     let item: T = client.get(&format!("{collection}/{}", segment(name))).await?;
     render(*output, &item, to_text)
+}
+
+/// Changes one item of a collection and renders the result.
+pub(super) async fn update<T: DeserializeOwned + Serialize, U: Default + PartialEq + Serialize + Sync>(
+    client: &Client,
+    collection: &str,
+    Named { name, output }: &Named,
+    update: &U,
+    to_text: fn(&T) -> String,
+) -> Result<String> {
+    ensure!(*update != U::default(), "no change was given; see --help for the flags");
+    let item: T = client.patch(&format!("{collection}/{}", segment(name)), update).await?;
+    render(*output, &item, to_text)
+}
+
+/// The list that the values of a repeatable flag replace another with; `None` without values, unless `clears`.
+pub(super) fn replacement<V, T>(values: &[V], clears: bool, convert: fn(&V) -> T) -> Option<Vec<T>> {
+    (clears || !values.is_empty()).then(|| values.iter().map(convert).collect())
 }
 
 /// Deletes one item of a collection. Only the JSON format has output.

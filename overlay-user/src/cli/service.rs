@@ -1,16 +1,18 @@
 //! `overlay service`.
 
+use std::fmt::Write as _;
+
 use anyhow::Result;
 
 use super::{
-    args::{Named, Service, ServiceAdd},
+    args::{Named, Service, ServiceAdd, ServiceUpdate},
     output::{render, text},
-    resource,
+    resource::{self, replacement},
     table::{fields, table},
 };
 use crate::api::{
-    client::{ATTACH_TIMEOUT, Client},
-    types::{BackendState, PortInfo, ServiceCreate, ServiceInfo},
+    client::{ATTACH_TIMEOUT, Client, segment},
+    types::{self, BackendState, PortInfo, PublishedInfo, ServiceCreate, ServiceInfo},
 };
 
 pub(super) async fn run(client: &Client, command: &Service) -> Result<String> {
@@ -28,12 +30,44 @@ pub(super) async fn run(client: &Client, command: &Service) -> Result<String> {
             let created: ServiceInfo = client.post("/v1/services", &create, &[], ATTACH_TIMEOUT).await?;
             render(*output, &created, service)
         }
+        Service::Update(args) => {
+            resource::update(client, "/v1/services", &args.named, &update(args), service).await
+        }
         Service::List(output) => resource::list(client, "/v1/services", *output, services).await,
         Service::Show(named) => resource::show(client, "/v1/services", named, service).await,
-        Service::Delete(Named { name, output }) => {
-            resource::delete(client, "/v1/services", name, *output).await
-        }
+        Service::Delete(named) => delete(client, named).await,
     }
+}
+
+fn update(args: &ServiceUpdate) -> types::ServiceUpdate {
+    types::ServiceUpdate {
+        network: args.network.clone(),
+        vips: replacement(&args.vips, false, ToString::to_string),
+        ports: replacement(&args.ports, args.all_ports, |port| port.into()),
+        add_ports: args.port_add.iter().map(PortInfo::from).collect(),
+        remove_ports: args.port_rm.iter().map(PortInfo::from).collect(),
+        endpoints: replacement(&args.endpoints, false, Clone::clone),
+        add_endpoints: args.endpoint_add.clone(),
+        remove_endpoints: args.endpoint_rm.clone(),
+        label: args.label.clone(),
+    }
+}
+
+/// Deletes a service, and prints the published ports that go with it.
+async fn delete(client: &Client, Named { name, output }: &Named) -> Result<String> {
+    let path = format!("/v1/services/{}", segment(name));
+    let service: ServiceInfo = client.get(&path).await?;
+    let published: Vec<PublishedInfo> = client.get("/v1/published").await?;
+    client.delete(&path).await?;
+    let ports: Vec<String> =
+        published.into_iter().filter(|port| port.service == service.id).map(|port| port.id).collect();
+    render(*output, &serde_json::json!({ "deleted": name, "unpublished": ports }), |_| {
+        ports.iter().fold(String::new(), |mut text, port| {
+            // Writing to a `String` cannot fail.
+            let _infallible = writeln!(text, "unpublished port {port}");
+            text
+        })
+    })
 }
 
 pub(super) fn services(services: &[ServiceInfo]) -> String {

@@ -78,6 +78,7 @@ fn read<'n>(
         ips,
         mac,
         name: table.get("name").map(|value| name::read(&value, true)).transpose()?,
+        instance: 0,
         service: None,
         labels: table.get("labels").map_or(Ok(Vec::new()), |value| read_labels(&value))?,
         allowed_ips,

@@ -1,10 +1,12 @@
 //! Services: VIPs and their backends.
 
+mod edit;
+mod identity;
 mod port;
 mod read;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
     ops::Bound::{Excluded, Included},
@@ -17,9 +19,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cluster, Endpoint, EndpointId, check_name, derived_mac};
 
-pub use self::port::InvalidPort;
 pub(crate) use self::port::find_duplicate;
 pub(super) use self::read::read_all;
+pub use self::{edit::ServiceEdit, identity::BackendIdentity, port::InvalidPort};
 
 /// Maximum number of ports per service.
 pub(crate) const MAX_PORTS: usize = 64;
@@ -102,6 +104,8 @@ pub struct Service {
     pub ports: Vec<ServicePort>,
     /// Its backends, each by one of its addresses. An address is ignored while no endpoint has it.
     pub endpoints: Vec<IpAddr>,
+    /// The endpoints that these addresses stand for. Any endpoint matches an address without an entry.
+    pub identities: BTreeMap<IpAddr, BackendIdentity>,
     /// Endpoints in its network with this label are backends too.
     pub label: Option<String>,
     /// Frontends with explicit backends, used instead of `ports`, `endpoints` and `label`.
@@ -213,7 +217,8 @@ impl Cluster {
         let network = id.network();
         let mut backends = Vec::new();
         for ip in &service.endpoints {
-            backends.extend(self.endpoint_at(network, *ip));
+            let is_listed = |endpoint| service.identities.get(ip).is_none_or(|known| known.matches(endpoint));
+            backends.extend(self.endpoint_at(network, *ip).filter(|(_, endpoint)| is_listed(endpoint)));
         }
         if let Some(label) = &service.label {
             backends

@@ -9,7 +9,7 @@ use crate::{
         server::ApiResult,
         types::{
             EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, Lease, Leased,
-            NetworkCreate, Reserve, ServiceCreate, ServicePut,
+            NetworkCreate, Reserve, ServiceCreate, ServicePut, ServiceUpdate,
         },
     },
     cluster::{EndpointId, EndpointRequest, Network, NodePort, Published, ServiceId},
@@ -56,6 +56,8 @@ impl Feature {
 /// A change to the cluster, requested through the API.
 pub(crate) enum Edit {
     CreateNetwork(NetworkCreate),
+    /// Gives an existing network these settings.
+    UpdateNetwork(NetworkCreate),
     LabelNetwork {
         name: String,
         label: String,
@@ -65,6 +67,7 @@ pub(crate) enum Edit {
     CreateService(ServiceCreate),
     /// Creates or replaces the service with this ID, unless the store has a later revision.
     PutService(String, ServicePut),
+    UpdateService(ServiceId, ServiceUpdate),
     DeleteService(String),
     /// The two networks, in the order of the request.
     CreateRoute(String, String),

@@ -99,6 +99,12 @@ fn instructions(edit: Edit, cluster: Option<&Cluster>) -> ApiResult<String> {
             let block = network::block(cluster, &create)?;
             format!("to create the network, add this to the cluster file:\n\n{block}")
         }
+        Edit::UpdateNetwork(wanted) => {
+            format!("to update network {:?}, change its [[network]] in the cluster file", wanted.name)
+        }
+        Edit::UpdateService(id, _) => {
+            format!("to update service {id}, change its [[service]] in the cluster file")
+        }
         Edit::DeleteNetwork(name) => {
             format!("to delete network {name:?}, remove it and its endpoints from the cluster file")
         }

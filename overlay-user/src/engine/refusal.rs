@@ -23,6 +23,7 @@ impl From<EditError> for ApiError {
             EditError::Settling => Self::unavailable(message),
             EditError::PrefixOutsideNetwork { .. } | EditError::Service(_) => Self::invalid(message),
             EditError::NetworkExists { .. }
+            | EditError::Immutable(_)
             | EditError::NodeUp(_)
             | EditError::OwnKeys
             | EditError::NotRevoked(_)

@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use overlay_common::Vni;
 
-pub(crate) use self::service::{as_put, service, service_id};
+pub(crate) use self::service::{as_put, service, service_edit, service_id};
 use super::refusal::EditError;
 use crate::{
     api::{
         server::{ApiError, ApiResult},
-        types::{EndpointAdd, NetworkCreate},
+        types::{EndpointAdd, NetworkCreate, NetworkUpdate},
     },
     cluster::{
         Cluster, EndpointRequest, MAX_IPS, MAX_LABELS, Network, check_name, network_block, parse_allowed_ip,
@@ -33,6 +33,37 @@ pub(crate) fn check_network(create: &NetworkCreate) -> ApiResult<()> {
         ));
     }
     Ok(())
+}
+
+/// The settings of a network after an update.
+pub(crate) fn updated_network(network: &Network, update: NetworkUpdate) -> ApiResult<NetworkCreate> {
+    let name = &network.name;
+    if let Some(label) = &network.label {
+        return Err(ApiError::conflict(format!(
+            "network {label:?} belongs to Docker, which cannot change a network; create it again with `docker network create`"
+        )));
+    }
+    if update.vni.is_some_and(|vni| vni != network.vni.get()) {
+        return Err(ApiError::conflict(format!(
+            "--vni: network {name:?} cannot change its VNI {}, which identifies its traffic on every node; create another network",
+            network.vni
+        )));
+    }
+    Ok(NetworkCreate {
+        name: name.clone(),
+        vni: Some(network.vni.get()),
+        subnets: update.subnets.unwrap_or_else(|| network.subnets.iter().map(ToString::to_string).collect()),
+        gateways: update
+            .gateways
+            .unwrap_or_else(|| network.gateways.iter().map(ToString::to_string).collect()),
+        mtu: update.mtu.or(network.mtu).filter(|mtu| *mtu > 0),
+        encrypted: update.encrypted.or(Some(network.encrypted)),
+        internal: update.internal.unwrap_or(network.internal),
+        host: update.host.unwrap_or(network.host),
+        egress: update.egress.unwrap_or(network.egress),
+        no_multicast: !update.multicast.unwrap_or(network.multicast),
+        reserves_gateway: !network.routed && !network.gateways.is_empty(),
+    })
 }
 
 /// Refuses a network without a subnet.

@@ -29,7 +29,9 @@ use super::{
     probe,
     transport::{Counters, SharedRing},
 };
-use crate::cluster::{EndpointId, EndpointRequest, NodePort, Published, Route, Service, ServiceId};
+use crate::cluster::{
+    EndpointId, EndpointRequest, NodePort, Published, Route, Service, ServiceEdit, ServiceId,
+};
 
 /// Polling interval when no updates arrive.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -181,6 +183,16 @@ impl Gossip {
         definition: Definition,
     ) -> Result<Vni, MembershipError> {
         self.change(|machine| machine.create_network(name, vni, definition)).await
+    }
+
+    /// Changes the settings of a network.
+    pub async fn update_network(&self, name: &str, wanted: &Definition) -> Result<(), MembershipError> {
+        self.change(|machine| machine.update_network(name, wanted.clone())).await
+    }
+
+    /// Changes a service.
+    pub async fn update_service(&self, id: &ServiceId, edit: &ServiceEdit) -> Result<(), MembershipError> {
+        self.change(|machine| machine.update_service(id, edit)).await
     }
 
     /// Sets the display name of a network.

@@ -19,9 +19,9 @@ use overlay_user::{
         types::{
             Accepted, AttachmentInfo, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd,
             EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease,
-            Leased, NetworkCreate, NetworkInfo, NetworkLabel, NodeInfo, NodeKey, Notes, Ping, PortsPublish,
-            PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo,
-            ServicePut, Status, Table,
+            Leased, NetworkCreate, NetworkInfo, NetworkLabel, NetworkUpdate, NodeInfo, NodeKey, Notes, Ping,
+            PortsPublish, PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row,
+            ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate, Status, Table,
         },
     },
     kernel::netns::NamespaceFds,
@@ -41,6 +41,7 @@ pub(crate) const REQUESTS: Decoder = Decoder {
     dictionary: &[
         "GET ",
         "POST ",
+        "PATCH ",
         "DELETE ",
         " HTTP/1.1\r\n",
         "Content-Length: ",
@@ -163,6 +164,12 @@ impl Control for StubAgent {
         refused()
     }
     async fn service_put(&self, _: String, _: ServicePut) -> ApiResult<ServiceInfo> {
+        refused()
+    }
+    async fn service_update(&self, _: String, _: ServiceUpdate) -> ApiResult<ServiceInfo> {
+        refused()
+    }
+    async fn network_update(&self, _: String, _: NetworkUpdate) -> ApiResult<NetworkInfo> {
         refused()
     }
     async fn service_delete(&self, _: String) -> ApiResult<()> {

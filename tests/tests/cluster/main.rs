@@ -14,4 +14,7 @@ mod neighbors;
 mod partition;
 mod propagation;
 mod rotation;
+mod site;
+mod state_loss;
+mod updates;
 mod upgrade;

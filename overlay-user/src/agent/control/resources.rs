@@ -9,10 +9,10 @@ use tokio::time::sleep;
 
 use super::Handle;
 use crate::{
-    agent::{firewall::check_forwarding, underlay::check_vni},
+    agent::{Agent, firewall::check_forwarding, underlay::check_vni},
     api::{
         server::{ApiError, ApiResult, Control as _},
-        types::{NetworkCreate, PublishedCreate, PublishedInfo, RouteCreate, RouteInfo},
+        types::{NetworkCreate, NetworkUpdate, PublishedCreate, PublishedInfo, RouteCreate, RouteInfo},
     },
     cluster::{InvalidPort, NodePort, Published, Route, ServicePort},
     engine::{Edit, EditError, request},
@@ -33,6 +33,33 @@ impl Handle {
             return Ok(());
         }
         create.vni.map_or(Ok(()), |vni| check_vni(&create.name, vni, &agent.state))?;
+        Self::check_hosts(&agent, create)
+    }
+
+    /// Validates a change of a network against this host, and stores it.
+    pub(super) async fn update_network(&self, name: &str, update: NetworkUpdate) -> ApiResult<()> {
+        let agent = self.agent.lock().await;
+        let network = agent.state.network(name).map_err(|error| ApiError::not_found(error.to_string()))?;
+        let wanted = request::updated_network(network, update)?;
+        if agent.engine.store().is_some() {
+            request::check_network(&wanted)?;
+            // Check only what is new for the hosts. Published ports need them in the network too.
+            let mut added = wanted.clone();
+            added.egress &= !network.egress;
+            if let Some(cluster) = agent.state.cluster().filter(|cluster| cluster.has_hosts(network)) {
+                added.host = wanted.host || wanted.egress || cluster.is_published(name);
+                added
+                    .subnets
+                    .retain(|text| !text.parse().is_ok_and(|subnet| network.subnets.contains(&subnet)));
+            }
+            Self::check_hosts(&agent, &added)?;
+        }
+        drop(agent);
+        self.edit(Edit::UpdateNetwork(wanted)).await
+    }
+
+    /// Checks that the hosts can provide what a network requires of them.
+    fn check_hosts(agent: &Agent, create: &NetworkCreate) -> ApiResult<()> {
         if create.host || create.egress {
             agent.endpoints.check_all_hosts_can_join(
                 &create.name,

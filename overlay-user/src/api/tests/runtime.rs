@@ -1,6 +1,6 @@
 //! The fake agent's `RuntimeControl`.
 
-use super::fake::{Fake, web};
+use super::{fake::Fake, samples::web};
 use crate::{
     api::{
         runtime::RuntimeControl,

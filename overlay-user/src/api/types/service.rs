@@ -35,7 +35,7 @@ pub enum BackendState {
     Unbound,
     /// On another node.
     Remote,
-    /// No endpoint has the address.
+    /// The endpoint does not exist.
     Absent,
 }
 

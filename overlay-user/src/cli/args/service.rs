@@ -14,13 +14,18 @@ pub(in crate::cli) enum Service {
         after_help = "Example: overlay service add web --network blue --port 80:8080 --label web\n         overlay service add db --network blue --ip 10.1.0.100 --endpoint db1 --endpoint db2"
     )]
     Add(ServiceAdd),
+    /// Change a service's ports or backends in place; established TCP connections keep their backend
+    #[command(
+        after_help = "Example: overlay service update db --endpoint-add db3 --endpoint-rm db1\n         overlay service update web --port 80:8080 --port 443:8443 --label web-v2"
+    )]
+    Update(ServiceUpdate),
     /// List services
     #[command(after_help = "Example: overlay service list -o json")]
     List(Output),
     /// Show a service and its backends
     #[command(after_help = "Example: overlay service show web")]
     Show(Named),
-    /// Delete a service, keeping its endpoints
+    /// Delete a service and its published ports, keeping its endpoints
     #[command(after_help = "Example: overlay service delete blue.web")]
     Delete(Named),
 }
@@ -46,4 +51,40 @@ pub(in crate::cli) struct ServiceAdd {
     pub(in crate::cli) label: Option<String>,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ServiceUpdate {
+    #[command(flatten)]
+    pub(in crate::cli) named: Named,
+    /// Accepted so that the agent can explain why the network cannot change
+    #[arg(long, value_name = "NAME", hide = true)]
+    pub(in crate::cli) network: Option<String>,
+    /// The existing VIP and one of the other IP family to add (repeatable)
+    #[arg(long = "ip", value_name = "VIP")]
+    pub(in crate::cli) vips: Vec<IpAddr>,
+    /// Replace the ports (repeatable)
+    #[arg(long = "port", value_name = "PORT[:TARGET][/PROTO]")]
+    pub(in crate::cli) ports: Vec<ServicePort>,
+    /// Add a port, or change its target (repeatable)
+    #[arg(long, value_name = "PORT[:TARGET][/PROTO]")]
+    pub(in crate::cli) port_add: Vec<ServicePort>,
+    /// Remove a port (repeatable)
+    #[arg(long, value_name = "PORT[/PROTO]")]
+    pub(in crate::cli) port_rm: Vec<ServicePort>,
+    /// Forward all ports, untranslated
+    #[arg(long, conflicts_with_all = ["ports", "port_add", "port_rm"])]
+    pub(in crate::cli) all_ports: bool,
+    /// Replace the listed backends, by ID, name or address (repeatable)
+    #[arg(long = "endpoint", value_name = "ID")]
+    pub(in crate::cli) endpoints: Vec<String>,
+    /// Add a backend to the list (repeatable)
+    #[arg(long, value_name = "ID")]
+    pub(in crate::cli) endpoint_add: Vec<String>,
+    /// Remove a backend from the list (repeatable)
+    #[arg(long, value_name = "ID")]
+    pub(in crate::cli) endpoint_rm: Vec<String>,
+    /// Replace the label that selects backends; "" removes it
+    #[arg(long, value_name = "LABEL")]
+    pub(in crate::cli) label: Option<String>,
 }

@@ -38,7 +38,7 @@ pub(in crate::cluster) fn read_all<'n>(
             ports: table.get("ports").map_or(Ok(Vec::new()), |value| read_ports(&value))?,
             endpoints: table.get("endpoints").map_or(Ok(Vec::new()), |value| index.read(&value, network))?,
             label: table.get("label").map(|value| name::read(&value, true)).transpose()?,
-            frontends: Vec::new(),
+            ..Service::default()
         };
         services.insert(id, service);
     }

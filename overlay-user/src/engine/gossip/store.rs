@@ -32,6 +32,9 @@ impl Store for GossipEngine {
                 let vni = create.vni.map(request::vni).transpose()?;
                 gossip.create_network(&create.name, vni, network_definition(&create)?).await?;
             }
+            Edit::UpdateNetwork(wanted) => {
+                gossip.update_network(&wanted.name, &network_definition(&wanted)?).await?;
+            }
             Edit::LabelNetwork { name, label } => {
                 request::check_label("label", &label)?;
                 gossip.label_network(&name, &label).await?;
@@ -62,6 +65,11 @@ impl Store for GossipEngine {
                 let service =
                     gossip.with_cluster(|cluster| request::service(cluster, id.network(), &put)).await?;
                 gossip.put_service(&id, put.rev, service).await?;
+            }
+            Edit::UpdateService(id, update) => {
+                let edit =
+                    gossip.with_cluster(|cluster| request::service_edit(cluster, &id, &update)).await?;
+                gossip.update_service(&id, &edit).await?;
             }
             Edit::DeleteService(id) => {
                 let id =

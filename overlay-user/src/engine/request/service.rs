@@ -6,9 +6,9 @@ use super::check_label;
 use crate::{
     api::{
         server::{ApiError, ApiResult},
-        types::{PortInfo, ServiceCreate, ServicePut},
+        types::{PortInfo, ServiceCreate, ServicePut, ServiceUpdate},
     },
-    cluster::{Cluster, EndpointId, Service, ServiceId, ServicePort},
+    cluster::{Cluster, EndpointId, Service, ServiceEdit, ServiceId, ServicePort},
     util::words::quoted,
 };
 
@@ -26,19 +26,11 @@ pub(crate) fn as_put(create: ServiceCreate) -> ServicePut {
 
 /// Parses a service, and resolves its backends in `network`.
 pub(crate) fn service(cluster: &Cluster, network: &str, put: &ServicePut) -> ApiResult<Service> {
-    let vip = |text: &String| {
-        text.parse::<IpAddr>().map_err(|_| {
-            ApiError::invalid(format!(
-                "--ip: {} is not an IP address; write it like 10.1.0.100",
-                quoted(text)
-            ))
-        })
-    };
     if let Some(label) = &put.label {
         check_label("--label", label)?;
     }
     Ok(Service {
-        vips: put.vips.iter().map(vip).collect::<ApiResult<_>>()?,
+        vips: put.vips.iter().map(|text| vip(text)).collect::<ApiResult<_>>()?,
         ports: put.ports.iter().map(port).collect::<ApiResult<_>>()?,
         endpoints: put
             .endpoints
@@ -46,7 +38,54 @@ pub(crate) fn service(cluster: &Cluster, network: &str, put: &ServicePut) -> Api
             .map(|text| backend(cluster, network, text))
             .collect::<ApiResult<_>>()?,
         label: put.label.clone(),
-        frontends: Vec::new(),
+        ..Service::default()
+    })
+}
+
+/// Parses a change to a service, and resolves the backends that it names.
+pub(crate) fn service_edit(
+    cluster: &Cluster,
+    id: &ServiceId,
+    update: &ServiceUpdate,
+) -> ApiResult<ServiceEdit> {
+    let network = id.network();
+    if update.network.as_ref().is_some_and(|other| other != network) {
+        return Err(ApiError::conflict(format!(
+            "--network: service {id} cannot leave the network of its VIPs; add a service to the other network"
+        )));
+    }
+    if let Some(label) = update.label.as_ref().filter(|label| !label.is_empty()) {
+        check_label("--label", label)?;
+    }
+    let ports = |ports: &[PortInfo]| ports.iter().map(port).collect::<ApiResult<Vec<_>>>();
+    let backends = |texts: &[String]| {
+        texts.iter().map(|text| backend(cluster, network, text)).collect::<ApiResult<Vec<_>>>()
+    };
+    // A backend may be listed by any of its addresses. The ID of a deleted one still has its IPv4 address.
+    let addresses = |text: &String| {
+        let by_id = || text.parse::<EndpointId>().ok()?.mac().ipv4().map(IpAddr::from);
+        let ip = backend(cluster, network, text).ok().or_else(by_id);
+        let endpoint = ip.and_then(|ip| cluster.endpoint_at(network, ip));
+        (
+            text.clone(),
+            endpoint.map_or_else(|| ip.into_iter().collect(), |(_, endpoint)| endpoint.ips.clone()),
+        )
+    };
+    Ok(ServiceEdit {
+        vips: update.vips.as_ref().map(|texts| texts.iter().map(|text| vip(text)).collect()).transpose()?,
+        ports: update.ports.as_deref().map(ports).transpose()?,
+        remove_ports: ports(&update.remove_ports)?,
+        add_ports: ports(&update.add_ports)?,
+        endpoints: update.endpoints.as_deref().map(backends).transpose()?,
+        remove_endpoints: update.remove_endpoints.iter().map(addresses).collect(),
+        add_endpoints: backends(&update.add_endpoints)?,
+        label: update.label.clone(),
+    })
+}
+
+fn vip(text: &str) -> ApiResult<IpAddr> {
+    text.parse().map_err(|_| {
+        ApiError::invalid(format!("--ip: {} is not an IP address; write it like 10.1.0.100", quoted(text)))
     })
 }
 

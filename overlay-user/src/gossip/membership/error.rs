@@ -112,6 +112,9 @@ pub enum MembershipError {
     /// A service is invalid.
     #[error("{0}")]
     Service(String),
+    /// A change cannot be made in place.
+    #[error("{0}")]
+    Immutable(String),
     /// A service of that name exists.
     #[error("service {0} already exists; delete it first: overlay service delete {0}")]
     ServiceExists(ServiceId),

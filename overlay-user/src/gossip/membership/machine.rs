@@ -3,6 +3,7 @@
 //!
 //! It has no I/O and no clock, so the simulator can drive it as the agent does.
 
+mod backends;
 mod endpoint;
 mod gone;
 mod ipam;
@@ -12,6 +13,7 @@ mod published;
 mod revoke;
 mod route;
 mod service;
+mod update;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -286,6 +288,7 @@ impl Machine {
         if self.seen == self.version {
             return;
         }
+        self.identify_new_backends();
         if !is_same || self.replicated_version != self.known.index().replicated_version() {
             self.delete_orphaned_routes();
             self.delete_orphaned_host_endpoints();

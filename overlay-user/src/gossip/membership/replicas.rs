@@ -74,8 +74,14 @@ impl Replicated for ServiceRecord {
         self.service.as_ref()
     }
 
+    /// On equal stamps the replica that identifies more backends wins: earlier versions drop the identities, and nodes
+    /// add them without a new stamp.
     fn supersedes(&self, other: &Self) -> bool {
-        (self.rev, &self.stamp) > (other.rev, &other.stamp)
+        let [own, others] = [self, other].map(|record| {
+            let identities = record.value().map(|definition| &definition.service.identities);
+            (record.rev, &record.stamp, identities.map(BTreeMap::len), identities)
+        });
+        own > others
     }
 
     fn record(&self) -> Record {

@@ -9,7 +9,7 @@ use crate::{
     cluster::{EndpointId, Network, Service, ServiceId, vip_mac},
     gossip::membership::{
         error::MembershipError,
-        record::{ServiceDefinition, ServiceRecord},
+        record::{Key, Record, ServiceDefinition, ServiceRecord},
     },
 };
 
@@ -35,7 +35,7 @@ impl Machine {
             network.check_address(*vip).map_err(MembershipError::Address)?;
             self.check_vip(id.network(), *vip)?;
         }
-        self.publish_service(id, rev, Some(ServiceDefinition::new(network.vni.get(), service)))
+        self.publish_user_service(id, rev, ServiceDefinition::new(network.vni.get(), service))
     }
 
     /// Sets a service to revision `rev` of an external store that several nodes read independently. Only a later
@@ -131,7 +131,7 @@ impl Machine {
     }
 
     /// Checks that a VIP and its MAC address are unused.
-    fn check_vip(&self, network: &str, vip: IpAddr) -> Result<(), MembershipError> {
+    pub(super) fn check_vip(&self, network: &str, vip: IpAddr) -> Result<(), MembershipError> {
         self.check_not_vip(network, vip)?;
         if let Some((node, id)) = self.ip_owner(network, vip) {
             return Err(MembershipError::AddressTaken { ip: vip, id: id.clone(), node: node.to_owned() });
@@ -153,15 +153,37 @@ impl Machine {
         if self.services().count() < max { Ok(()) } else { Err(MembershipError::ServiceLimit(max)) }
     }
 
+    /// Publishes a service that a user defined, with the identities of the backends that exist.
+    pub(super) fn publish_user_service(
+        &mut self,
+        id: &ServiceId,
+        rev: u64,
+        definition: ServiceDefinition,
+    ) -> Result<(), MembershipError> {
+        let record = ServiceRecord { stamp: self.stamp()?, rev, service: Some(definition) };
+        if !record.fits() {
+            let message = "the service lists too many endpoints; select them by a label instead";
+            return Err(MembershipError::Service(message.to_owned()));
+        }
+        let record = self.identified(id, &record, |_| true).unwrap_or(record);
+        self.release_pending_vips(id, record.service.as_ref());
+        self.publish(Key::Service(id.clone()), Some(Record::Service(record)));
+        Ok(())
+    }
+
+    fn release_pending_vips(&mut self, id: &ServiceId, definition: Option<&ServiceDefinition>) {
+        for vip in definition.iter().flat_map(|definition| &definition.service.vips) {
+            self.pending_ips.remove(&(id.network().to_owned(), *vip));
+        }
+    }
+
     fn publish_service(
         &mut self,
         id: &ServiceId,
         rev: u64,
         service: Option<ServiceDefinition>,
     ) -> Result<(), MembershipError> {
-        for vip in service.iter().flat_map(|definition| &definition.service.vips) {
-            self.pending_ips.remove(&(id.network().to_owned(), *vip));
-        }
+        self.release_pending_vips(id, service.as_ref());
         self.claim(id, |stamp| ServiceRecord { stamp, rev, service })
     }
 }

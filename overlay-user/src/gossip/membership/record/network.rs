@@ -82,7 +82,7 @@ impl Definition {
         })
     }
     /// Whether the definition is valid in isolation.
-    pub(super) fn is_valid(&self) -> bool {
+    pub(in crate::gossip::membership) fn is_valid(&self) -> bool {
         Vni::new(self.vni).is_ok_and(|vni| vni.get() != Vni::ANCHOR)
             && (1..=MAX_PREFIXES).contains(&self.subnets.len())
             && are_subnets(&self.subnets)

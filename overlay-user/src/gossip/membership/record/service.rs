@@ -1,6 +1,7 @@
 //! The gossip record of a service. Its encoding is compact, because 512 backends must fit.
 
 use std::{
+    collections::BTreeMap,
     fmt::Write as _,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
@@ -8,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{invalid::InvalidRecord, stamp::Stamp};
-use crate::cluster::{Service, ServicePort};
+use crate::cluster::{BackendIdentity, Service, ServicePort};
 
 /// Maximum size of a value in bytes: enough for 512 backends with unrelated addresses and 64 ports.
 pub(super) const MAX_BYTES: usize = 18 << 10;
@@ -24,6 +25,13 @@ pub struct ServiceRecord {
     pub rev: u64,
     /// The definition; `None` if the service was deleted.
     pub service: Option<ServiceDefinition>,
+}
+
+impl ServiceRecord {
+    /// Whether peers accept a record of this size.
+    pub(in crate::gossip::membership) fn fits(&self) -> bool {
+        serde_json::to_vec(self).is_ok_and(|text| text.len() <= MAX_BYTES)
+    }
 }
 
 /// The settings of a service, without its network and name.
@@ -61,6 +69,9 @@ struct Wire {
     /// One string per address family: the first address, then the delta to each next one in hexadecimal.
     #[serde(default, rename = "tasks", skip_serializing_if = "Vec::is_empty")]
     backends: Vec<String>,
+    /// `INSTANCE[.NAME]` in hexadecimal for each backend, separated by commas. Earlier versions ignore it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    identities: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     label: Option<String>,
 }
@@ -72,6 +83,7 @@ impl From<ServiceDefinition> for Wire {
         let (four, six) = service.endpoints.split_at(v4_count);
         Self {
             vni,
+            identities: encode_identities(&service),
             vips: service.vips,
             ports: service.ports.iter().map(ToString::to_string).collect(),
             backends: [four, six].into_iter().filter_map(encode).collect(),
@@ -92,12 +104,32 @@ impl TryFrom<Wire> for ServiceDefinition {
         let service = Service {
             vips: wire.vips,
             ports: wire.ports.iter().map(port).collect::<Result<_, _>>()?,
+            identities: decode_identities(&wire.identities, &endpoints).ok_or(InvalidRecord::Value)?,
             endpoints,
             label: wire.label,
             frontends: Vec::new(),
         };
         Ok(Self::new(wire.vni, service))
     }
+}
+
+fn encode_identities(service: &Service) -> String {
+    let entry = |ip| match service.identities.get(ip) {
+        Some(BackendIdentity { instance, name: Some(name) }) => format!("{instance:x}.{name:x}"),
+        Some(BackendIdentity { instance, name: None }) => format!("{instance:x}"),
+        None => String::new(),
+    };
+    service.endpoints.iter().map(entry).collect::<Vec<_>>().join(",").trim_end_matches(',').to_owned()
+}
+
+fn decode_identities(text: &str, ips: &[IpAddr]) -> Option<BTreeMap<IpAddr, BackendIdentity>> {
+    let identity = |(ip, entry): (&IpAddr, &str)| {
+        let mut parts = entry.splitn(2, '.');
+        let instance = u64::from_str_radix(parts.next()?, 16).ok()?;
+        let name = parts.next().map(|name| u32::from_str_radix(name, 16)).transpose().ok()?;
+        Some((*ip, BackendIdentity { instance, name }))
+    };
+    ips.iter().zip(text.split(',')).filter(|(_, entry)| !entry.is_empty()).map(identity).collect()
 }
 
 /// Delta-encodes ascending addresses of one family; `None` if there are none.
@@ -183,6 +215,18 @@ mod tests {
         assert!(usual.text().len() < 1500, "{}", usual.text());
         let one_more = record((0..=MAX_BACKENDS).map(spread).collect(), Vec::new());
         assert_eq!(round_trip(&one_more), Err(InvalidRecord::Value));
+    }
+
+    #[test]
+    fn the_identities_of_the_most_backends_fit() {
+        let ips: Vec<IpAddr> = (0..512).map(|number| IpAddr::V4((0x0a01_0002 + number).into())).collect();
+        let Record::Service(mut record) = record(ips.clone(), Vec::new()) else { panic!("not a service") };
+        let identity = |index: usize| BackendIdentity::new(1 << 40, (index > 9).then_some("db"));
+        let identities = ips.iter().enumerate().skip(1).map(|(index, ip)| (*ip, identity(index)));
+        record.service.as_mut().expect("there").service.identities = identities.collect();
+        assert!(record.fits());
+        let record = Record::Service(record);
+        assert_eq!(round_trip(&record), Ok(record));
     }
 
     #[test]

@@ -132,6 +132,7 @@ impl<'k> Claim<'k> {
             node: self.node.into(),
             ips: self.record.ips.clone(),
             mac: self.id.mac(),
+            instance: self.record.count,
             name: self.record.name.clone(),
             service: self.record.service.clone(),
             labels: self.record.labels.clone(),

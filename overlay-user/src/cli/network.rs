@@ -1,0 +1,60 @@
+//! `overlay network`.
+
+use anyhow::Result;
+
+use super::{
+    args::{Named, Network, NetworkCreate, NetworkUpdate},
+    output::{self, render},
+    resource::{self, replacement},
+};
+use crate::api::{
+    client::{Client, TIMEOUT},
+    types::{self, NetworkInfo},
+};
+
+const NETWORKS: &str = "/v1/networks";
+
+pub(super) async fn run(client: &Client, command: &Network) -> Result<String> {
+    match command {
+        Network::Create(args) => {
+            let created: NetworkInfo = client.post(NETWORKS, &create(args), &[], TIMEOUT).await?;
+            render(args.output, &created, output::network)
+        }
+        Network::Update(args) => {
+            resource::update(client, NETWORKS, &args.named, &update(args), output::network).await
+        }
+        Network::List(output) => resource::list(client, NETWORKS, *output, output::networks).await,
+        Network::Show(named) => resource::show(client, NETWORKS, named, output::network).await,
+        Network::Delete(Named { name, output }) => resource::delete(client, NETWORKS, name, *output).await,
+    }
+}
+
+fn create(args: &NetworkCreate) -> types::NetworkCreate {
+    types::NetworkCreate {
+        name: args.name.clone(),
+        vni: args.vni,
+        subnets: args.subnets.clone(),
+        gateways: args.gateways.iter().map(ToString::to_string).collect(),
+        mtu: args.mtu,
+        encrypted: args.encrypted,
+        internal: args.internal,
+        host: args.host,
+        egress: args.egress,
+        no_multicast: args.no_multicast,
+        ..types::NetworkCreate::default()
+    }
+}
+
+fn update(args: &NetworkUpdate) -> types::NetworkUpdate {
+    types::NetworkUpdate {
+        vni: args.vni,
+        subnets: replacement(&args.subnets, false, Clone::clone),
+        gateways: replacement(&args.gateways, args.no_gateway, ToString::to_string),
+        mtu: args.mtu,
+        encrypted: args.encrypted,
+        internal: args.internal,
+        host: args.host,
+        egress: args.egress,
+        multicast: args.multicast.or(args.no_multicast.then_some(false)),
+    }
+}
