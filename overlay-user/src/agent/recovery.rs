@@ -38,19 +38,33 @@ impl Recovery {
         !self.ports.is_empty()
     }
 
-    /// Records the installed ports whose devices exist. Must run before the first sync, which may remove them.
-    pub(super) fn record(&mut self, ports: &BTreeMap<Ifindex, Port>, links: &BTreeMap<Ifindex, Link>) {
+    /// The devices of the containers that have no endpoint.
+    fn containers(&self) -> impl Iterator<Item = &String> {
+        self.ports.iter().filter(|(_, port)| port.host_end.is_none()).map(|(device, _)| device)
+    }
+
+    /// Records the installed ports whose devices exist, except those of the `published` endpoints. Must run before the
+    /// first sync, which may remove them.
+    pub(super) fn record(
+        &mut self,
+        ports: &BTreeMap<Ifindex, Port>,
+        links: &BTreeMap<Ifindex, Link>,
+        published: &[EndpointId],
+    ) {
         let with_device = |(ifindex, port): (&Ifindex, &Port)| {
             let link = links.get(ifindex).filter(|link| self.is_enabled && link.pair().is_some())?;
             Some((link.name.clone(), port.clone()))
         };
         self.ports = ports.iter().filter_map(with_device).collect();
+        for id in published {
+            self.recovered(id);
+        }
     }
 
     /// Turns a first cluster without networks into an error while containers run, so that the tables stay installed.
     pub(super) fn check(&self, event: Event, state: &State) -> Event {
         let is_empty = matches!(&event, Event::Cluster(cluster) if cluster.networks.is_empty());
-        if !(is_empty && self.is_pending() && state.cluster().is_none()) {
+        if !(is_empty && self.containers().next().is_some() && state.cluster().is_none()) {
             return event;
         }
         let message = "the saved cluster state is lost, and no peer has sent it; the containers keep their \
@@ -94,9 +108,8 @@ impl Recovery {
     /// Reports the containers without an endpoint. `bound` are those that only the bindings know.
     pub(super) fn problem(&mut self, bound: &[EndpointId], exists: impl Fn(&str) -> bool) -> Option<Problem> {
         self.ports.retain(|device, _| exists(device));
-        let containers = self.ports.iter().filter(|(_, port)| port.host_end.is_none());
         let devices: BTreeSet<String> =
-            containers.map(|(device, _)| device.clone()).chain(bound.iter().map(host_ifname)).collect();
+            self.containers().cloned().chain(bound.iter().map(host_ifname)).collect();
         let message = format!("the endpoints of the containers behind {} are lost", list(&devices));
         (!devices.is_empty()).then(|| Problem::new(ProblemCode::EndpointLost, message))
     }

@@ -127,7 +127,7 @@ impl Agent {
         };
         self.health.record_start(self.state.node_name());
         let links = self.host.links().await.context("cannot list the network devices")?;
-        self.recovery.record(&self.reconciler.installed().ports, &links);
+        self.recovery.record(&self.reconciler.installed().ports, &links, &self.engine.own_endpoints().await);
         for event in events {
             let event = self.recovery.check(event, &self.state);
             events::log(&event, &self.state);

@@ -100,6 +100,8 @@ impl Machine {
     /// Publishes a lost endpoint of this node with its original claim.
     pub fn recover_endpoint(&mut self, id: &EndpointId, record: EndpointRecord) {
         self.publish(Key::Endpoint(id.clone()), Some(Record::Endpoint(record)));
+        // A host endpoint may be missing because its network was deleted while no agent ran.
+        self.delete_orphaned_host_endpoints();
     }
 
     /// Sets the container name and service name of a local endpoint.
