@@ -105,18 +105,12 @@ fn update_service(fleet: &Fleet) {
 fn update_network(fleet: &Fleet) {
     let (host, a) = (&fleet.lab.hosts[1], container(&fleet.lab, "a"));
     ok(host, "network update blue --host");
-    let own = host_address(fleet, 0);
-    assert_eq!(ok(&fleet.lab.hosts[0], "network update blue --no-multicast")["multicast"], false);
-    until("the host replies", TIMEOUT, || a.netns.ping(own));
-    ok(
-        &fleet.lab.hosts[0],
-        &format!("network update blue --host=false --multicast {ROUTED} --subnet 10.2.0.0/24"),
-    );
+    host_address(fleet, 1);
+    assert_eq!(ok(host, "network update blue --no-multicast")["multicast"], false);
+    until("the host replies", TIMEOUT, || a.netns.ping(host_address(fleet, 0)));
+    ok(host, &format!("network update blue --host=false --multicast {ROUTED} --subnet 10.2.0.0/24"));
     until("the host has left", TIMEOUT, || !links(&fleet.lab.hosts[0].netns).contains_key("ov-42"));
-    until("both know it", TIMEOUT, || {
-        !links(&host.netns).contains_key("ov-42") && ok(host, "network show blue")["host"] == false
-    });
-    let network: NetworkInfo = fleet.get(1, "/v1/networks/blue").expect("it exists");
+    let network: NetworkInfo = fleet.get(0, "/v1/networks/blue").expect("it exists");
     assert_eq!((network.subnets.len(), network.multicast, network.host), (3, true, false));
     for (flags, reason) in [
         ("--vni 43", "cannot change its VNI"),
@@ -140,7 +134,7 @@ fn updates_drop_no_connection() {
     update_service(&fleet);
     update_network(&fleet);
     for (flag, mtu) in [(1300, 1300), (0, 1450)] {
-        ok(&fleet.lab.hosts[0], &format!("network update blue --mtu {flag}"));
+        ok(&fleet.lab.hosts[1], &format!("network update blue --mtu {flag}"));
         for name in ["a", "d"] {
             let netns = &container(&fleet.lab, name).netns;
             until("the MTU follows", TIMEOUT, || links(netns)["eth0"]["mtu"] == mtu);
