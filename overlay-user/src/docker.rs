@@ -21,6 +21,7 @@ mod ipam;
 mod key;
 mod leadership;
 mod log;
+mod managers;
 mod names;
 pub(crate) mod options;
 mod plugin;

@@ -274,6 +274,15 @@ problem_codes! {
     PublishRefused, "publish_refused", Note,
         "a Swarm service's `overlay.publish` label cannot be applied",
         "change the label";
+    AllowIpsRefused, "allow_ips_refused", Note,
+        "a container's `overlay.allow-ips` label is invalid, or comes from its image",
+        "create the container again with a valid label that its image does not have, as in --label overlay.allow-ips=10.1.0.100/32";
+    ManagerWithoutPlugin, "manager_without_plugin", Note,
+        "a Swarm manager does not have the plugin, or has it under another name",
+        "enable the plugin there, or demote the node; if it is already the leader, then also restart its Docker engine";
+    DockerVniConflict, "docker_vni_conflict", Degraded,
+        "a network of Docker's overlay driver got the VNI of one of ours, and carries no traffic between nodes",
+        "remove one of the two networks, and create it again with another VNI";
 
     // Kubernetes.
     NodeLeftOut, "node_left_out", Degraded,

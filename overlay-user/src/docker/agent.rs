@@ -10,7 +10,7 @@ use crate::api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
         EndpointAdd, EndpointInfo, EndpointLabels, Lease, Leased, NetworkCreate, NetworkInfo, NetworkLabel,
-        Notes, PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        NodeInfo, Notes, PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
 };
 
@@ -41,6 +41,8 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     fn network(&self, name: &str) -> impl Future<Output = Result<NetworkInfo, AgentError>> + Send;
     /// All networks.
     fn networks(&self) -> impl Future<Output = Result<Vec<NetworkInfo>, AgentError>> + Send;
+    /// All nodes.
+    fn nodes(&self) -> impl Future<Output = Result<Vec<NodeInfo>, AgentError>> + Send;
     /// All endpoints.
     fn endpoints(&self) -> impl Future<Output = Result<Vec<EndpointInfo>, AgentError>> + Send;
     /// Leases an address from a network's subnet for an endpoint that will be created.
@@ -198,6 +200,10 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
 
     async fn networks(&self) -> Result<Vec<NetworkInfo>, AgentError> {
         self.call(|client| async move { client.get_within("/v1/networks", BLOCKING_TIMEOUT).await }).await
+    }
+
+    async fn nodes(&self) -> Result<Vec<NodeInfo>, AgentError> {
+        self.call_once(|client| async move { client.get("/v1/nodes").await }).await
     }
 
     async fn endpoints(&self) -> Result<Vec<EndpointInfo>, AgentError> {

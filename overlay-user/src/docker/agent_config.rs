@@ -90,6 +90,10 @@ impl AgentConfig {
         if let Value::String(text) = self.0.get(key)? { Some(text) } else { None }
     }
 
+    pub(super) fn is_true(&self, key: &str) -> bool {
+        matches!(self.0.get(key), Some(Value::Boolean(true)))
+    }
+
     pub(super) fn port(&self, key: &str) -> Option<u16> {
         if let Value::Integer(number) = self.0.get(key)? { u16::try_from(*number).ok() } else { None }
     }

@@ -94,7 +94,10 @@ async fn from_swarm(engine: &Dockerd, member: &Member, gossip_port: u16) -> Resu
     }
     let secrets = engine.secrets().await?;
     let key = key::derive(&secrets.manager_token, &secrets.cluster_id)?;
-    let others = others().map(|manager| manager.addr.ip());
+    // Workers may already form a cluster, whose managers have since been replaced. They would never contact this one.
+    let mut workers = engine.nodes_with_plugin(&member.node_id).await?;
+    workers.retain(|ip| member.managers.iter().all(|manager| manager.addr.ip() != *ip));
+    let others = others().map(|manager| manager.addr.ip()).chain(workers);
     let seeds = std::iter::once(member.addr).chain(others).take(MAX_SEEDS).map(|ip| (ip, gossip_port).into());
     let token = JoinToken::new(key, seeds.collect())?;
     let name = engine.name_of(&member.node_id).await?.unwrap_or_else(|| member.name.clone());

@@ -1,5 +1,7 @@
 //! The client for the local Docker engine's API. Never used from inside a driver call.
 
+mod membership;
+mod plugins;
 mod swarm;
 mod tasks;
 
@@ -13,25 +15,32 @@ use std::{
     },
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bollard::{API_DEFAULT_VERSION, Docker, query_parameters::EventsOptions};
 use futures_util::{Stream, StreamExt as _};
+use serde::de::DeserializeOwned;
+use tokio::{sync::Notify, time::sleep};
 
 pub(super) use self::{
     swarm::{Member, Swarm},
     tasks::{Labelled, Services, SwarmService},
 };
-use super::find_engine;
-use crate::{api::client::ClientError, paths::ENGINE_FILE, util::files};
+use super::{find_engine, options::DOCKER_VNIS};
+use crate::{
+    api::client::{Client, ClientError},
+    paths::ENGINE_FILE,
+    util::files,
+};
 
 /// The events to subscribe to. This excludes `docker exec` events, of which each health check emits three.
 const EVENTS: [&str; 9] =
     ["start", "die", "destroy", "rename", "connect", "disconnect", "create", "update", "remove"];
-/// How long a negotiated API version is reused. dockerd runs two programs to reply (`fillPlatformVersion`), which
-/// takes seconds on a busy host.
-const VERSION_TTL: Duration = Duration::from_secs(30);
+/// Delay before subscribing to the events again.
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+/// The container label that lists additional source prefixes.
+pub(super) const ALLOW_IPS_LABEL: &str = "overlay.allow-ips";
 /// Timeout for engine requests, in seconds.
 const TIMEOUT: u64 = 10;
 
@@ -44,13 +53,33 @@ pub(super) struct Secrets {
     pub(super) manager_token: String,
 }
 
-/// A container's names.
+/// A container's names and labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ContainerName {
     /// Its name.
     pub(super) name: String,
     /// The service that it is a task of, if any.
     pub(super) service: Option<String>,
+    /// Its label `overlay.allow-ips`.
+    pub(super) allow_ips: Option<AllowIps>,
+}
+
+/// The label `overlay.allow-ips` of a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum AllowIps {
+    /// Set by whoever created the container, to this value.
+    Own(String),
+    /// Inherited from its image, which must not be able to turn off anti-spoofing.
+    Inherited,
+}
+
+/// The engine's networks. A worker has only those that its containers use.
+#[derive(Debug, Default)]
+pub(super) struct Networks {
+    /// Their names, by identifier.
+    pub(super) names: BTreeMap<String, String>,
+    /// The names of those of Docker's own overlay driver, by VNI.
+    pub(super) builtin_vnis: BTreeMap<u32, String>,
 }
 
 /// Why a request to the engine failed.
@@ -77,6 +106,8 @@ pub(super) struct Dockerd {
     data_root: Option<PathBuf>,
     /// The cached connection.
     found: Arc<Mutex<Option<Found>>>,
+    /// The cached swarm membership.
+    observed: Arc<Mutex<Option<membership::Observed>>>,
 }
 
 /// A connection to an engine.
@@ -86,8 +117,6 @@ struct Found {
     /// An engine that restarts has a new inode.
     inode: u64,
     docker: Docker,
-    /// When its API version was negotiated.
-    negotiated: Instant,
 }
 
 impl Found {
@@ -104,7 +133,7 @@ fn inode(socket: &Path) -> u64 {
 impl Dockerd {
     /// The engine with that data root.
     pub(super) fn of(data_root: &Path) -> Self {
-        Self { data_root: Some(data_root.to_owned()), found: Arc::default() }
+        Self { data_root: Some(data_root.to_owned()), ..Self::default() }
     }
 
     /// Records in an agent's run directory which engine the agent belongs to.
@@ -116,20 +145,36 @@ impl Dockerd {
     /// The engine recorded for an agent, or any local engine if there is no record.
     pub(super) fn recorded(run_dir: &Path) -> Self {
         let recorded = fs::read(run_dir.join(ENGINE_FILE)).ok();
-        Self { data_root: recorded.map(|text| OsString::from_vec(text).into()), found: Arc::default() }
+        Self { data_root: recorded.map(|text| OsString::from_vec(text).into()), ..Self::default() }
     }
 
     /// Where it keeps the certificates of its swarm.
     pub(super) fn certificates(&self) -> PathBuf {
-        self.data_root.as_deref().unwrap_or(Path::new(find_engine::DEFAULT_ROOT)).join("swarm/certificates")
+        self.swarm_dir().join("certificates")
+    }
+
+    fn swarm_dir(&self) -> PathBuf {
+        self.data_root.as_deref().unwrap_or(Path::new(find_engine::DEFAULT_ROOT)).join("swarm")
+    }
+
+    /// Drops the connection after the engine has gone away. It may return as another version, on the same socket.
+    pub(super) fn disconnect(&self) {
+        *self.found() = None;
+    }
+
+    /// Fetches a list without bollard, to parse only the fields needed.
+    async fn list<T: DeserializeOwned>(&self, what: &'static str, path: &str) -> Result<Vec<T>, EngineError> {
+        self.connect().await?;
+        let client = Client::new(self.found().clone().ok_or(EngineError::None)?.socket);
+        client.get(path).await.map_err(|error| EngineError::ListFailed(what, error))
     }
 
     /// Returns a connection, reconnecting if the socket has changed.
     async fn connect(&self) -> Result<Docker, EngineError> {
         let sockets = find_engine::sockets();
         let known = self.found().clone().filter(|found| sockets.iter().any(|socket| found.is_at(socket)));
-        if let Some(found) = known.as_ref().filter(|found| found.negotiated.elapsed() < VERSION_TTL) {
-            return Ok(found.docker.clone());
+        if let Some(found) = known {
+            return Ok(found.docker);
         }
         let mut last_error = EngineError::None;
         for socket in sockets {
@@ -140,8 +185,8 @@ impl Dockerd {
                     continue;
                 }
             };
-            if known.as_ref().is_some_and(|found| found.is_at(&socket)) || self.is(&docker).await? {
-                let found = Found { inode: inode(&socket), socket, docker, negotiated: Instant::now() };
+            if self.is(&docker).await? {
+                let found = Found { inode: inode(&socket), socket, docker };
                 let docker = found.docker.clone();
                 *self.found() = Some(found);
                 return Ok(docker);
@@ -161,25 +206,6 @@ impl Dockerd {
         let directory = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino())).ok();
         let theirs = docker.info().await?.docker_root_dir;
         Ok(theirs.is_some_and(|root| directory(Path::new(&root)) == directory(data_root)))
-    }
-
-    /// This host's swarm membership.
-    pub(super) async fn swarm(&self) -> Result<Swarm, EngineError> {
-        let info = self.connect().await?.info().await?;
-        let host_name = info.name.unwrap_or_default();
-        swarm::swarm_of(&host_name, info.swarm.ok_or(EngineError::MissingField("swarm"))?)
-    }
-
-    /// Whether this host reports that it is the swarm leader.
-    pub(super) async fn is_leader(&self) -> Result<bool, EngineError> {
-        match self.swarm().await? {
-            Swarm::Member(member) if member.is_manager => {
-                let node = self.connect().await?.inspect_node(&member.node_id).await?;
-                Ok(node.manager_status.and_then(|status| status.leader).unwrap_or_default())
-            }
-            Swarm::Member(_) | Swarm::None => Ok(false),
-            Swarm::Unready(_) => Err(EngineError::MissingField("swarm role for this host")),
-        }
     }
 
     /// The swarm's secrets; fails unless this is a manager.
@@ -215,19 +241,38 @@ impl Dockerd {
         Ok(events.map(move |event| event.map(drop).map_err(Into::into)))
     }
 
+    /// Signals `changed` on each event for these object types, and whenever events may have been missed. Never returns.
+    pub(super) async fn signal_events(&self, types: &[&str], changed: &Notify) {
+        loop {
+            if let Ok(events) = self.events(types).await {
+                let mut events = std::pin::pin!(events);
+                changed.notify_one();
+                while let Some(Ok(())) = events.next().await {
+                    changed.notify_one();
+                }
+            }
+            sleep(RECONNECT_DELAY).await;
+        }
+    }
+
     /// The names of the running containers, by the engine's endpoint identifiers.
     pub(super) async fn containers(&self) -> Result<HashMap<String, ContainerName>, EngineError> {
-        let containers = self.connect().await?.list_containers(None).await?;
-        let endpoints = containers.into_iter().flat_map(|container| {
+        let docker = self.connect().await?;
+        let mut endpoints = HashMap::new();
+        for container in docker.list_containers(None).await? {
             let name = container.names.and_then(|names| names.into_iter().next()).unwrap_or_default();
-            let service =
-                container.labels.and_then(|mut labels| labels.remove("com.docker.swarm.service.name"));
-            let name_info = ContainerName { name: name.trim_start_matches('/').to_owned(), service };
+            let mut labels = container.labels.unwrap_or_default();
+            let allow_ips = match labels.remove(ALLOW_IPS_LABEL).zip(container.image_id) {
+                Some((value, image)) => allow_ips(&docker, &image, value).await,
+                None => None,
+            };
+            let service = labels.remove("com.docker.swarm.service.name");
+            let named = ContainerName { name: name.trim_start_matches('/').to_owned(), service, allow_ips };
             let networks = container.network_settings.and_then(|settings| settings.networks);
             let ids = networks.into_iter().flatten().filter_map(|(_, network)| network.endpoint_id);
-            ids.map(|id| (id, name_info.clone())).collect::<Vec<_>>()
-        });
-        Ok(endpoints.collect())
+            endpoints.extend(ids.map(|id| (id, named.clone())));
+        }
+        Ok(endpoints)
     }
 
     /// The MAC and IP addresses of the running containers.
@@ -246,17 +291,34 @@ impl Dockerd {
     pub(super) async fn swarm_networks(&self) -> Result<Option<BTreeSet<String>>, EngineError> {
         match self.swarm().await? {
             Swarm::Member(member) if member.is_manager => {
-                Ok(Some(self.networks().await?.into_keys().collect()))
+                Ok(Some(self.networks().await?.names.into_keys().collect()))
             }
             Swarm::None | Swarm::Unready(_) | Swarm::Member(_) => Ok(None),
         }
     }
 
-    /// Network names by identifier.
-    pub(super) async fn networks(&self) -> Result<BTreeMap<String, String>, EngineError> {
-        let networks = self.connect().await?.list_networks(None).await?;
-        Ok(networks.into_iter().filter_map(|network| Some((network.id?, network.name?))).collect())
+    /// Lists the networks.
+    pub(super) async fn networks(&self) -> Result<Networks, EngineError> {
+        let mut networks = Networks::default();
+        for network in self.connect().await?.list_networks(None).await? {
+            let (Some(id), Some(name)) = (network.id, network.name) else { continue };
+            let options = network.options.filter(|_| network.driver.as_deref() == Some("overlay"));
+            let vnis = options.and_then(|mut options| options.remove(DOCKER_VNIS)).unwrap_or_default();
+            networks
+                .builtin_vnis
+                .extend(vnis.split(',').filter_map(|vni| Some((vni.parse().ok()?, name.clone()))));
+            networks.names.insert(id, name);
+        }
+        Ok(networks)
     }
+}
+
+/// Finds out whether a container's label is its own; `None` if its image cannot be inspected.
+async fn allow_ips(docker: &Docker, image: &str, value: String) -> Option<AllowIps> {
+    let image = docker.inspect_image(image).await;
+    let image = image.inspect_err(|error| tracing::warn!(%error, "cannot read an image's labels")).ok()?;
+    let inherited = image.config.and_then(|config| config.labels?.remove(ALLOW_IPS_LABEL));
+    Some(if inherited.as_ref() == Some(&value) { AllowIps::Inherited } else { AllowIps::Own(value) })
 }
 
 async fn connect_to(socket: &Path) -> Result<Docker, bollard::errors::Error> {

@@ -1,5 +1,6 @@
-//! The plugin's log. It goes to standard error, which the engine mixes into its own log, and to a file that users can
-//! read.
+//! The plugin's log. It goes to the engine's log, and to a file that users can read.
+//!
+//! The engine logs a plugin's standard output at level info, and its standard error at level error.
 
 use std::{
     fs::OpenOptions,
@@ -52,7 +53,7 @@ impl Log {
     /// Writes a line from another process unchanged.
     pub(super) fn line(&self, line: &str) {
         // A failed log write is not fatal.
-        let _lost = writeln!(Both(self.clone()), "{line}");
+        let _lost = Both(self.clone()).write_all(format!("{line}\n").as_bytes());
     }
 }
 
@@ -64,18 +65,45 @@ impl<'w> MakeWriter<'w> for Log {
     }
 }
 
-/// Writes to both standard error and the file.
+/// Whether a line, as text or JSON, has a level below error. A line without a level, such as a panic, is an error.
+fn is_routine(line: &str) -> bool {
+    let level = match line.split_once(r#""level":""#).filter(|_| line.starts_with('{')) {
+        Some((_, rest)) => rest.split('"').next(),
+        None => line.split_whitespace().nth(1),
+    };
+    matches!(level, Some("TRACE" | "DEBUG" | "INFO" | "WARN"))
+}
+
+/// Writes whole lines to both the engine and the file.
 pub(super) struct Both(Log);
 
 impl Write for Both {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(bytes)?;
-        // A full disk must not stop the output to standard error.
+        if is_routine(&String::from_utf8_lossy(bytes)) {
+            io::stdout().write_all(bytes)?;
+        } else {
+            io::stderr().write_all(bytes)?;
+        }
+        // A full disk must not stop the output to the engine.
         let _lost = self.0.0.lock().unwrap_or_else(PoisonError::into_inner).write_all(bytes);
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        io::stdout().flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_go_to_standard_error() {
+        assert!(is_routine("2026-01-01T00:00:00.1Z  INFO an ERROR is quoted\n"));
+        assert!(is_routine(r#"{"timestamp":"2026-01-01T00:00:00.1Z","level":"WARN","message":"m"}"#));
+        assert!(!is_routine("2026-01-01T00:00:00.1Z ERROR the port is taken\n"));
+        assert!(!is_routine(r#"{"timestamp":"2026-01-01T00:00:00.1Z","level":"ERROR","message":"m"}"#));
+        assert!(!is_routine("thread 'main' panicked"));
     }
 }

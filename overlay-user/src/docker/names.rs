@@ -1,4 +1,5 @@
-//! Reports the names of containers, services and networks to the agent, along with the driver's problems.
+//! Reports the names of containers, services and networks to the agent, along with the containers' label
+//! `overlay.allow-ips` and the driver's problems.
 //!
 //! The engine is queried in the background and never inside a driver call: while it waits for a driver, it serves no
 //! requests.
@@ -10,17 +11,19 @@ use std::{
 };
 
 use futures_util::StreamExt as _;
-use tokio::time::{interval, sleep};
+use tokio::time::{Instant, interval, sleep};
 
 use super::{
-    agent::AgentApi,
+    agent::{AgentApi, AgentError},
     driver::Driver,
-    engine::{ContainerName, Dockerd, EngineError},
-    store::Endpoint,
+    engine::{ALLOW_IPS_LABEL, AllowIps, ContainerName, Dockerd, EngineError, Networks},
+    store::{Content, Endpoint},
 };
 use crate::{
-    api::types::{EndpointInfo, EndpointLabels, NetworkInfo},
+    api::types::{self, EndpointInfo, EndpointLabels, NetworkInfo},
     cluster::check_name,
+    problem::{Problem, ProblemCode},
+    util::words::{list, quoted},
 };
 
 /// Interval between full resyncs, for an agent that has restarted.
@@ -38,6 +41,7 @@ pub(super) async fn run<A: AgentApi>(engine: Dockerd, driver: Arc<Driver<A>>) {
         if let Err(error) = watch(&engine, &driver).await {
             tracing::debug!(%error, "names are not known for now");
         }
+        engine.disconnect();
         driver.engine_exited();
         sleep(RETRY_INTERVAL).await;
     }
@@ -72,6 +76,8 @@ struct SyncState {
     names: Option<BTreeMap<String, EndpointLabels>>,
     /// The engine's endpoints that the agent lacked at the last query.
     missing: BTreeSet<String>,
+    /// The labels that the agent refused at the last query.
+    refused: Vec<types::Problem>,
 }
 
 async fn sync<A: AgentApi>(
@@ -79,10 +85,13 @@ async fn sync<A: AgentApi>(
     driver: &Driver<A>,
     state: &mut SyncState,
 ) -> Result<(), EngineError> {
+    let listed = Instant::now();
+    let networks = engine.networks().await?;
+    driver.set_builtin_vnis(listed, networks.builtin_vnis.clone());
     let containers = engine.containers().await?;
     driver.set_running(containers.keys().cloned().collect());
     let stored = driver.read(|content| content.endpoints.clone());
-    let desired = labels(&containers, &stored);
+    let desired = driver.read(|content| labels(&containers, content));
     // The agent lists the endpoints of all nodes, so query it only if something has changed.
     if state.names.as_ref() != Some(&desired)
         && let Ok(endpoints) = driver.agent().endpoints().await
@@ -90,16 +99,42 @@ async fn sync<A: AgentApi>(
         let existing: BTreeMap<String, EndpointInfo> =
             endpoints.into_iter().map(|endpoint| (endpoint.id.clone(), endpoint)).collect();
         remove_gone(&stored, &existing, driver, &mut state.missing);
-        state.names = Some(name_endpoints(desired, &existing, driver).await);
+        state.refused.clear();
+        state.names = Some(name_endpoints(desired, &existing, driver, &mut state.refused).await);
     }
-    let networks = engine.networks().await?;
+    let ours = stored.keys().filter_map(|id| containers.get(id));
+    let inherited = ours.filter(|container| container.allow_ips == Some(AllowIps::Inherited));
+    let inherited = inherited.map(|container| label_problem(&container.name, "it comes from the image"));
+    let mut refused: Vec<_> = inherited.chain(state.refused.iter().cloned()).collect();
+    // A container has an endpoint in each of its networks.
+    refused.sort_by(|one, other| one.message.cmp(&other.message));
+    refused.dedup();
+    driver.set_problems(ProblemCode::AllowIpsRefused, refused);
     let ours = driver.agent().networks().await.unwrap_or_default();
-    label_networks(&networks, &ours, driver).await;
-    let notes = driver.problems(|network| networks.contains_key(network));
+    label_networks(&networks.names, &ours, driver).await;
+    let conflict = vni_conflict(&networks, &ours);
+    let problems = driver.problems(listed, |network| networks.names.contains_key(network));
+    let notes = conflict.into_iter().chain(problems).collect();
     if let Err(error) = driver.agent().notes(notes).await {
         tracing::debug!(%error, "cannot report problems to the agent");
     }
     Ok(())
+}
+
+/// Reports the networks of Docker's own overlay driver that got the VNI of one of ours.
+fn vni_conflict(networks: &Networks, ours: &[NetworkInfo]) -> Option<types::Problem> {
+    let conflicts = ours.iter().filter_map(|network| {
+        let theirs = quoted(networks.builtin_vnis.get(&network.vni)?);
+        let name = networks.names.get(&network.name).or(network.label.as_ref()).unwrap_or(&network.name);
+        Some(format!(
+            "network {theirs} of Docker's overlay driver has VNI {} of network {}",
+            network.vni,
+            quoted(name)
+        ))
+    });
+    let conflicts: Vec<String> = conflicts.collect();
+    let message = format!("{}, and carries no traffic between nodes", list(&conflicts));
+    (!conflicts.is_empty()).then(|| Problem::new(ProblemCode::DockerVniConflict, message).into())
 }
 
 /// Removes endpoints whose containers went away unreported: those that the agent lacked twice in a row.
@@ -119,38 +154,53 @@ fn remove_gone<A: AgentApi>(
 }
 
 /// The desired labels of the running containers' endpoints, by cluster ID.
-fn labels(
-    containers: &HashMap<String, ContainerName>,
-    stored: &BTreeMap<String, Endpoint>,
-) -> BTreeMap<String, EndpointLabels> {
-    let labels = stored.iter().filter_map(|(id, endpoint)| {
-        let name = containers.get(id)?;
-        let service = name.service.as_deref().map(shortened);
-        Some((
-            endpoint.id.clone(),
-            EndpointLabels { name: shortened(&name.name), service, allowed_ips: None },
-        ))
+fn labels(containers: &HashMap<String, ContainerName>, stored: &Content) -> BTreeMap<String, EndpointLabels> {
+    let labels = stored.endpoints.iter().filter_map(|(id, endpoint)| {
+        let container = containers.get(id)?;
+        let service = container.service.as_deref().map(shortened);
+        let allowed_ips = if let Some(AllowIps::Own(label)) = &container.allow_ips {
+            let items = label.split(',').map(str::trim).filter(|item| !item.is_empty());
+            let local =
+                stored.networks.get(&endpoint.network).map(|network| network.node_local(&endpoint.ips));
+            Some(items.map(str::to_owned).chain(local.into_iter().flatten()).collect())
+        } else {
+            None
+        };
+        Some((endpoint.id.clone(), EndpointLabels { name: shortened(&container.name), service, allowed_ips }))
     });
     labels.filter(|(_, labels)| check_name(&labels.name, true).is_ok()).collect()
 }
 
-/// Sets the endpoint names that the agent lacks, and returns all that are now in sync.
+/// Sets the endpoint labels that the agent may lack, and returns all that need no further attempt.
 async fn name_endpoints<A: AgentApi>(
     desired: BTreeMap<String, EndpointLabels>,
     existing: &BTreeMap<String, EndpointInfo>,
     driver: &Driver<A>,
+    refused: &mut Vec<types::Problem>,
 ) -> BTreeMap<String, EndpointLabels> {
     let mut synced = BTreeMap::new();
     for (id, labels) in desired {
         let Some(known) = existing.get(&id) else { continue };
-        let is_known = known.name.as_ref() == Some(&labels.name) && known.service == labels.service;
-        if !is_known && let Err(error) = driver.agent().name_endpoint(&id, &labels).await {
-            tracing::debug!(endpoint = id, %error, "cannot set the endpoint's name");
-            continue;
+        let is_named = known.name.as_ref() == Some(&labels.name) && known.service == labels.service;
+        let has_prefixes = labels.allowed_ips.is_some();
+        let mut result =
+            if is_named && !has_prefixes { Ok(()) } else { driver.agent().name_endpoint(&id, &labels).await };
+        if has_prefixes && let Err(AgentError::Refused(why)) = &result {
+            refused.push(label_problem(&labels.name, why));
+            let names = EndpointLabels { allowed_ips: None, ..labels.clone() };
+            result = driver.agent().name_endpoint(&id, &names).await;
         }
-        synced.insert(id, labels);
+        match result {
+            Ok(()) => _ = synced.insert(id, labels),
+            Err(error) => tracing::debug!(endpoint = id, %error, "cannot set the endpoint's labels"),
+        }
     }
     synced
+}
+
+fn label_problem(container: &str, why: &str) -> types::Problem {
+    let message = format!("label {ALLOW_IPS_LABEL} of container {} is ignored: {why}", quoted(container));
+    Problem::new(ProblemCode::AllowIpsRefused, message).into()
 }
 
 /// Sets the network display names that differ.

@@ -1,5 +1,7 @@
 //! The options of a network: `docker network create -o KEY=VALUE`.
 
+pub(super) mod swarm;
+
 use std::collections::BTreeMap;
 
 use overlay_common::Vni;
@@ -12,9 +14,10 @@ use crate::{
 
 /// The known options, in the order in which errors list them.
 const KNOWN: [&str; 7] = ["vni", "mtu", "encrypted", "egress", "internal", "multicast", "network"];
-/// Other drivers' names for the same options.
-const ALIASES: [(&str, &str); 2] =
-    [("com.docker.network.driver.mtu", "mtu"), ("com.docker.network.driver.overlay.vxlanid_list", "vni")];
+/// Docker's option for the MTU. In a swarm it is the underlay's: see `swarm::endpoint_mtu`.
+const DOCKER_MTU: &str = "com.docker.network.driver.mtu";
+/// The option of Docker's overlay driver for its VNIs, one for each subnet.
+pub(super) const DOCKER_VNIS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// The parsed options of a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +39,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Parses options in the form that a swarm manager receives.
+    /// Parses options in the form that a swarm manager receives. Namespaced options of other tools are ignored.
     ///
     /// # Errors
     ///
@@ -44,8 +47,14 @@ impl Options {
     pub(crate) fn read<'o>(options: impl IntoIterator<Item = (&'o str, &'o str)>) -> Result<Self, ApiError> {
         let mut read = Self::default();
         for (given, value) in options {
-            let alias = ALIASES.iter().find(|(alias, _)| *alias == given);
-            match alias.map_or(given, |(_, key)| *key) {
+            match given {
+                // Our own names take precedence over Docker's. An MTU of 0 is Docker's default.
+                DOCKER_MTU if value == "0" => {}
+                DOCKER_MTU => read.mtu = read.mtu.or(Some(mtu(given, value)?)),
+                DOCKER_VNIS => {
+                    let first = value.split(',').next().unwrap_or_default();
+                    read.vni = read.vni.or(Some(vni(given, first)?));
+                }
                 "vni" => read.vni = Some(vni(given, value)?),
                 "mtu" => read.mtu = Some(mtu(given, value)?),
                 "encrypted" => read.encrypted = Some(boolean(given, value)?),
@@ -53,6 +62,9 @@ impl Options {
                 "internal" => read.internal = boolean(given, value)?,
                 "multicast" => read.no_multicast = !boolean(given, value)?,
                 "network" => read.network = Some(value.to_owned()),
+                // Direct server return preserves the client's address, which our load balancer always does.
+                "dsr" => {}
+                foreign if foreign.contains('.') && !foreign.starts_with("overlay.") => {}
                 unknown => {
                     let near = nearest(unknown, KNOWN).map(|near| format!("did you mean {}? ", quoted(near)));
                     return Err(ApiError::invalid(format!(
@@ -165,6 +177,16 @@ mod tests {
         assert_eq!(["", "true", "false"].map(silent), [false, false, true]);
         let encrypted = |value| Options::read([("encrypted", value)]).expect("known").encrypted;
         assert_eq!(["", "true", "false"].map(encrypted), [true, true, false].map(Some));
+    }
+
+    #[test]
+    fn options_of_docker_and_other_tools_are_accepted() {
+        let foreign = [("io.example.tier", "gold"), ("dsr", ""), (DOCKER_MTU, "0")];
+        assert_eq!(Options::read(foreign).expect("ignored"), Options::default());
+        assert!(refused(&[("overlay.encrypted", "")]).contains("unknown option"));
+        let read =
+            Options::read([("mtu", "1350"), (DOCKER_MTU, "1400"), (DOCKER_VNIS, "7,8")]).expect("known");
+        assert_eq!((read.mtu, read.vni.map(Vni::get)), (Some(1350), Some(7)));
     }
 
     #[test]

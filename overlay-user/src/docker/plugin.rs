@@ -25,7 +25,7 @@ use super::{
     key::KEY_PORT,
     leadership,
     log::Log,
-    names,
+    managers, names,
     saved_node::SavedNode,
     server, services,
     store::Store,
@@ -111,12 +111,14 @@ async fn serve(
     let status = AgentStatus::new(engine.certificates());
     status.set("the plugin has not yet read this host's swarm state from Docker; try again in a moment");
     let agent = AgentClient::new(Client::new(socket_path(&paths.run_dir)), STARTUP_TIMEOUT, status.clone());
-    let driver = Arc::new(Driver::new(agent, Scope::Swarm, store));
+    let driver = Driver::new(agent, Scope::Swarm, store);
+    let driver = Arc::new(driver.encrypting_by_default(config.is_true("encryption.default")));
     let deleting = Arc::clone(&driver);
     tokio::spawn(async move { deleting.retry_deletes().await });
     tokio::spawn(names::run(engine.clone(), Arc::clone(&driver)));
     tokio::spawn(services::run(engine.clone(), Arc::clone(&driver)));
     tokio::spawn(leadership::run(engine.clone(), Arc::clone(&driver)));
+    tokio::spawn(managers::run(engine.clone(), Arc::clone(&driver)));
     let mut watcher = SwarmWatcher {
         paths: paths.clone(),
         settings: settings.clone(),

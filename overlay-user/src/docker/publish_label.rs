@@ -60,7 +60,7 @@ pub(super) async fn run<A: AgentApi>(driver: &Driver<A>, mut view: watch::Receiv
                 }
             },
             None => {
-                driver.set_publish_problems(Vec::new());
+                driver.set_problems(ProblemCode::PublishRefused, Vec::new());
                 RESYNC_INTERVAL
             }
         };
@@ -75,7 +75,7 @@ enum Progress {
     Done,
     /// The changes are left to the leader, for a grace period.
     LeftToLeader,
-    /// A service does not exist yet.
+    /// A service does not exist yet, or a network has no name yet.
     Pending,
 }
 
@@ -86,12 +86,16 @@ async fn sync<A: AgentApi>(
 ) -> Result<Progress, AgentError> {
     let existing = driver.agent().published().await?;
     if view.labels.is_empty() && !existing.iter().any(|port| port.managed) {
-        driver.set_publish_problems(Vec::new());
+        driver.set_problems(ProblemCode::PublishRefused, Vec::new());
         return Ok(Progress::Done);
     }
     let (networks, services) = (driver.agent().networks().await?, driver.agent().services().await?);
-    let networks = networks.iter().filter(|network| network.egress);
-    let networks = networks.map(|network| network.name.as_str()).collect();
+    let mut networks: Vec<_> = networks.iter().filter(|network| network.egress).collect();
+    // Replies leave a task by its default route, for which Docker prefers dual-stack networks, then the first by name.
+    networks
+        .sort_by_key(|network| (!network.subnets.iter().any(|subnet| subnet.contains(':')), &network.label));
+    let is_unnamed = networks.iter().any(|network| network.label.is_none());
+    let networks: Vec<_> = networks.iter().map(|network| network.name.as_str()).collect();
     let services = services.iter().map(|service| service.id.as_str()).collect();
     let Plan { steps, mut problems, is_pending: waits } = plan(&view.labels, &existing, &networks, &services);
     if !steps.is_empty() && !may_apply {
@@ -110,8 +114,8 @@ async fn sync<A: AgentApi>(
             Err(error @ AgentError::Unavailable(_)) => return Err(error),
         }
     }
-    driver.set_publish_problems(problems);
-    Ok(if waits { Progress::Pending } else { Progress::Done })
+    driver.set_problems(ProblemCode::PublishRefused, problems);
+    Ok(if waits || is_unnamed { Progress::Pending } else { Progress::Done })
 }
 
 /// A change of the published ports.
@@ -131,12 +135,12 @@ struct Plan {
     is_pending: bool,
 }
 
-/// Plans the steps from the published ports to those that the labels request. `networks` are those with egress, and
-/// `services` those that the cluster has. Ports that users published are left alone.
+/// Plans the steps from the published ports to those that the labels request. `networks` are those with egress, in
+/// order of preference, and `services` those that the cluster has. Ports that users published are left alone.
 fn plan(
     labels: &BTreeMap<String, Labelled>,
     existing: &[PublishedInfo],
-    networks: &BTreeSet<&str>,
+    networks: &[&str],
     services: &BTreeSet<&str>,
 ) -> Plan {
     let mut plan = Plan::default();
@@ -145,7 +149,8 @@ fn plan(
     let mut unclear: BTreeSet<&str> = BTreeSet::new();
     for (name, labelled) in labels {
         let refuse = |why: &str| problem(name, labelled, why);
-        let Some(id) = labelled.ids.iter().find(|id| networks.contains(network(id))) else {
+        let Some(id) = networks.iter().find_map(|own| labelled.ids.iter().find(|id| network(id) == *own))
+        else {
             plan.problems.push(refuse(&no_egress_reason(name, labelled)));
             continue;
         };
@@ -269,7 +274,7 @@ mod tests {
     }
 
     fn planned(labels: &BTreeMap<String, Labelled>, existing: &[PublishedInfo]) -> Plan {
-        plan(labels, existing, &NETWORKS.into(), &SERVICES.into())
+        plan(labels, existing, &NETWORKS, &SERVICES.into())
     }
 
     fn publishes(name: &str, port: &str, target: u16, service: &str) -> Step {

@@ -2,8 +2,11 @@
 //!
 //! A task is a backend while it is running, which implies healthy, and its desired state is running. When the desired
 //! state changes, the engine waits two seconds before it signals the task (`Shutdown` in dockerd's container
-//! controller), and all nodes must know by then. Tasks emit no events, so managers poll: immediately when a service
-//! changes, and frequently for a while afterwards.
+//! controller), and all nodes must know by then. Tasks emit no events, so managers poll while the swarm
+//! converges, and for a while after a service, a node or an endpoint has changed.
+
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::StreamExt as _;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
@@ -32,12 +34,15 @@ const MIN_INTERVAL: Duration = Duration::from_millis(400);
 const BACKOFF_FACTOR: u32 = 5;
 /// Maximum interval between polls, which still lets the cluster learn of changes in time.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to poll at the minimum interval after a change. An update replaces tasks one by one, and a host that is
-/// starting them responds slowly.
-const FAST_POLL_PERIOD: Duration = Duration::from_secs(30);
+/// How long to poll at the minimum interval after a change.
+const FAST_POLL_PERIOD: Duration = Duration::from_secs(10);
+/// Minimum and maximum interval between listings of the cluster's endpoints.
+const ENDPOINT_INTERVAL: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(5)];
+/// That interval as a multiple of a listing's duration.
+const ENDPOINT_BACKOFF_FACTOR: u32 = 50;
 /// Delay between a service event and the change of its tasks.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
-/// Interval between checks of whether this host is a manager or the leader.
+/// Interval between checks of whether this host is the leader.
 const ROLE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a leadership check stays valid. While the engine responds, it is refreshed before then.
 const LEADERSHIP_TTL: Duration = Duration::from_secs(10);
@@ -49,22 +54,31 @@ pub(super) async fn run<A: AgentApi>(engine: Dockerd, driver: Arc<Driver<A>>) {
     let updated = Notify::new();
     let (seen, labels) = watch::channel(None);
     tokio::join!(
-        listen(&engine, &updated),
+        engine.signal_events(&["service", "node"], &updated),
+        watch_endpoints(&engine, &driver, &updated),
         poll(&engine, &driver, &updated, &seen),
         publish_label::run(&driver, labels)
     );
 }
 
-/// Signals `updated` on each service event.
-async fn listen(engine: &Dockerd, updated: &Notify) {
+/// On a manager, signals `updated` when an endpoint appears or disappears. That is the only sign of a task that has
+/// exited or been restarted on another node.
+async fn watch_endpoints<A: AgentApi>(engine: &Dockerd, driver: &Driver<A>, updated: &Notify) {
+    let mut known = BTreeSet::new();
     loop {
-        if let Ok(events) = engine.events(&["service"]).await {
-            let mut events = std::pin::pin!(events);
-            while let Some(Ok(())) = events.next().await {
+        let start = Instant::now();
+        if engine.manager().is_some()
+            && let Ok(endpoints) = driver.agent().endpoints().await
+        {
+            let now =
+                endpoints.into_iter().map(|endpoint| (endpoint.id, endpoint.node, endpoint.name)).collect();
+            if known != now {
+                known = now;
                 updated.notify_one();
             }
         }
-        sleep(ROLE_INTERVAL).await;
+        sleep((start.elapsed() * ENDPOINT_BACKOFF_FACTOR).clamp(ENDPOINT_INTERVAL[0], ENDPOINT_INTERVAL[1]))
+            .await;
     }
 }
 
@@ -80,11 +94,15 @@ async fn poll<A: AgentApi>(
         let result = engine.services().await;
         let took = start.elapsed();
         let pause = match result {
-            Ok(Some(Services { served, labelled })) => {
-                if let Err(error) = sync(driver, &served, &mut state).await {
+            Ok(Some(Services { served, labelled, is_converging })) => {
+                if state.leadership.has_expired() {
+                    state.leadership = Leadership::checked(engine.is_leader().await.unwrap_or(false));
+                }
+                let synced = sync(driver, &served, &mut state).await;
+                if let Err(error) = &synced {
                     tracing::debug!(%error, "cannot sync services; will retry");
                 }
-                // Refresh leadership after the sync, so that it never delays a change.
+                // Refresh a valid check after the sync, so that it does not delay a change.
                 if state.leadership.needs_refresh() {
                     state.leadership = Leadership::checked(engine.is_leader().await.unwrap_or(false));
                 }
@@ -92,12 +110,13 @@ async fn poll<A: AgentApi>(
                     labels,
                     Some(SwarmView { labels: labelled, is_leader: state.leadership.is_leader() }),
                 );
-                pause(took, state.changed)
+                let is_idle = synced.is_ok() && !is_converging && state.is_idle();
+                if is_idle { RESYNC_INTERVAL } else { pause(took, state.changed) }
             }
             Ok(None) => {
                 send_view(labels, None);
                 state.leadership = Leadership::default();
-                ROLE_INTERVAL
+                MAX_INTERVAL
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot list services; will retry");
@@ -123,10 +142,14 @@ fn send_view(labels: &watch::Sender<Option<SwarmView>>, seen: Option<SwarmView>)
 
 /// The delay until the next poll, given the last poll's duration and the time of the last change.
 fn pause(took: Duration, changed: Option<Instant>) -> Duration {
-    if changed.is_some_and(|changed| changed.elapsed() < FAST_POLL_PERIOD) {
+    if is_recent(changed) {
         return MIN_INTERVAL;
     }
     (took * BACKOFF_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)
+}
+
+fn is_recent(changed: Option<Instant>) -> bool {
+    changed.is_some_and(|changed| changed.elapsed() < FAST_POLL_PERIOD)
 }
 
 /// The state of the last sync.
@@ -142,6 +165,13 @@ struct SyncState {
     leadership: Leadership,
 }
 
+impl SyncState {
+    /// Whether the cluster has the swarm's services, and they have not changed for a while.
+    fn is_idle(&self) -> bool {
+        self.served.is_some() && self.lagging_since.is_none() && !is_recent(self.changed)
+    }
+}
+
 /// The result and time of the last leadership check. Cleared when the engine is unreachable, since another host may
 /// have become leader.
 #[derive(Debug, Default)]
@@ -155,6 +185,10 @@ impl Leadership {
     /// Whether this host is known to be the leader.
     fn is_leader(&self) -> bool {
         self.0.is_some_and(|(is_leader, checked_at)| is_leader && checked_at.elapsed() < LEADERSHIP_TTL)
+    }
+
+    fn has_expired(&self) -> bool {
+        self.0.is_some_and(|(_, checked_at)| checked_at.elapsed() >= LEADERSHIP_TTL)
     }
 
     fn needs_refresh(&self) -> bool {
@@ -204,7 +238,7 @@ async fn sync<A: AgentApi>(
     }
     state.served = Some((served.clone(), at));
     if !is_incremental {
-        driver.set_service_problems(refused);
+        driver.set_problems(ProblemCode::ServiceRefused, refused);
     } else if !refused.is_empty() {
         // Force a full sync, which records all problems together.
         state.served = None;
@@ -286,83 +320,4 @@ fn problem(id: &str, why: &str) -> Problem {
     problem::Problem::new(ProblemCode::ServiceRefused, message)
         .with_fix("connect to tasks.NAME until this is fixed")
         .into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::api::types::{BackendInfo, BackendState};
-
-    #[test]
-    fn polling_backs_off_on_a_slow_swarm_except_after_a_change() {
-        let slow = Duration::from_millis(300);
-        assert_eq!(pause(slow, None), MAX_INTERVAL);
-        assert_eq!(pause(Duration::from_millis(10), None), MIN_INTERVAL);
-        assert_eq!(pause(slow, Some(Instant::now())), MIN_INTERVAL);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_leadership_check_expires() {
-        let leadership = Leadership::checked(true);
-        assert!(leadership.is_leader() && !leadership.needs_refresh());
-        sleep(ROLE_INTERVAL).await;
-        assert!(leadership.is_leader() && leadership.needs_refresh());
-        sleep(LEADERSHIP_TTL).await;
-        assert!(!leadership.is_leader());
-        assert!(!Leadership::checked(false).is_leader());
-        assert!(!Leadership::default().is_leader() && Leadership::default().needs_refresh());
-    }
-
-    fn served(tasks: &[&str]) -> SwarmService {
-        SwarmService { vip: "10.0.1.2".into(), tasks: tasks.iter().map(|task| (*task).to_owned()).collect() }
-    }
-
-    fn known(id: &str, rev: u64, tasks: &[&str]) -> ServiceInfo {
-        let task = |ip: &&str| BackendInfo {
-            ip: (*ip).to_owned(),
-            endpoint: None,
-            node: None,
-            state: BackendState::Absent,
-            flows: 0,
-        };
-        ServiceInfo {
-            id: id.into(),
-            network: "n1".into(),
-            name: "web".into(),
-            vips: vec!["10.0.1.2".into()],
-            ports: Vec::new(),
-            label: None,
-            backends: tasks.iter().map(task).collect(),
-            rev,
-            why: None,
-        }
-    }
-
-    #[test]
-    fn only_changed_services_are_synced() {
-        let existing = [known("n1.web", 7, &["10.0.1.3"]), known("n1.own", 0, &[]), known("n1.gone", 2, &[])];
-        let existing: BTreeMap<&str, &ServiceInfo> =
-            existing.iter().map(|info| (info.id.as_str(), info)).collect();
-        let networks = BTreeSet::from(["n1"]);
-        let same = BTreeMap::from([("n1.web".to_owned(), served(&["10.0.1.3"]))]);
-        assert_eq!(steps(&same, &existing, &networks), [Step::Delete("n1.gone".into())]);
-        let other = BTreeMap::from([
-            ("n1.gone".to_owned(), served(&[])),
-            ("n1.web".to_owned(), served(&["10.0.1.4"])),
-            ("n2.web".to_owned(), served(&["10.0.2.4"])),
-        ]);
-        let steps = steps(&other, &existing, &networks);
-        let [Step::Put(id, put)] = steps.as_slice() else { panic!("{steps:?}") };
-        assert_eq!(id, "n1.web");
-        assert_eq!((put.rev, &put.endpoints), (8, &vec!["10.0.1.4".to_owned()]));
-    }
-
-    #[test]
-    fn task_changes_alone_need_no_full_sync() {
-        let with_tasks = |tasks: &[&str]| BTreeMap::from([("n1.web".to_owned(), served(tasks))]);
-        let (before, after) = (with_tasks(&["10.0.1.3"]), with_tasks(&["10.0.1.4"]));
-        assert_eq!(changes(&before, &after), Some(vec![put("n1.web", &served(&["10.0.1.4"]), 0)]));
-        assert_eq!(changes(&BTreeMap::new(), &after), None);
-        assert_eq!(changes(&after, &BTreeMap::new()), None);
-    }
 }

@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::address_pools::Allocations;
@@ -22,6 +23,30 @@ pub(super) struct Network {
     pub(super) create: NetworkCreate,
     /// Whether its containers have no egress.
     pub(super) internal: bool,
+}
+
+impl Network {
+    pub(super) fn subnets(&self) -> impl Iterator<Item = IpNet> {
+        self.create.subnets.iter().filter_map(|subnet| subnet.parse().ok())
+    }
+
+    /// The subnet that contains an address, which has its prefix length.
+    pub(super) fn subnet_of(&self, ip: &str) -> Option<IpNet> {
+        let ip = ip.parse::<IpNet>().ok()?.addr();
+        self.subnets().find(|subnet| subnet.contains(&ip))
+    }
+
+    /// Whether an address is from the IPv6 pool that each engine picks for itself if the network has no IPv6 subnet.
+    pub(super) fn is_node_local(&self, ip: &str) -> bool {
+        ip.contains(':') && !self.subnets().any(|subnet| subnet.addr().is_ipv6())
+    }
+
+    /// Those of an endpoint's addresses that are node-local, without their prefix length. They become its allowed
+    /// addresses, since Docker's DNS returns them to containers on the same node.
+    pub(super) fn node_local(&self, ips: &[String]) -> Vec<String> {
+        let local = ips.iter().filter(|ip| self.is_node_local(ip));
+        local.filter_map(|ip| ip.split('/').next()).map(str::to_owned).collect()
+    }
 }
 
 /// An endpoint that the engine has.

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// Timeout for a driver call. The engine holds locks while it waits.
@@ -172,8 +173,25 @@ pub(super) struct Joined {
     pub(super) gateway: String,
     #[serde(rename = "GatewayIPv6", skip_serializing_if = "String::is_empty")]
     pub(super) gateway_ipv6: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) static_routes: Vec<StaticRoute>,
     /// Whether the container gets no egress at all.
     pub(super) disable_gateway_service: bool,
+}
+
+/// A route that the engine adds in the container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct StaticRoute {
+    destination: IpNet,
+    route_type: u8,
+}
+
+impl StaticRoute {
+    /// A route through the endpoint's interface, without a next hop: libnetwork `types.CONNECTED`.
+    pub(super) const fn on_link(destination: IpNet) -> Self {
+        Self { destination, route_type: 1 }
+    }
 }
 
 /// The device that the engine moves into the container, and its name prefix there.

@@ -1,12 +1,15 @@
 //! Creating, joining and deleting endpoints.
 
+use std::net::IpAddr;
+
+use ipnet::IpNet;
 use overlay_common::hash::fnv1a;
 
 use super::{
     super::{
         agent::{AgentApi, AgentError},
         store::{Endpoint, Network, PendingDelete},
-        wire::{CreateEndpoint, Created, EndpointRequest, Interface, InterfaceName, Joined},
+        wire::{CreateEndpoint, Created, EndpointRequest, Interface, InterfaceName, Joined, StaticRoute},
     },
     DEVICE_PREFIX, Driver, DriverError, DriverResult, Scope, driver_error, missing_is_done,
 };
@@ -41,20 +44,21 @@ impl<A: AgentApi> Driver<A> {
         self.delete_pending().await;
         let interface = &request.interface;
         let ips = [&interface.address, &interface.address_ipv6].into_iter().filter(|ip| !ip.is_empty());
+        let ips: Vec<String> = ips.cloned().collect();
         let add = EndpointAdd {
             network: network.create.name.clone(),
             ifname: device(&request.endpoint_id),
-            ips: ips.cloned().collect(),
+            ips: ips.iter().filter(|ip| !network.is_node_local(ip)).cloned().collect(),
             mac: Some(interface.mac_address.clone()).filter(|mac| !mac.is_empty()),
+            allowed_ips: network.node_local(&ips),
             hand_over: true,
-            allocated: self.scope == Scope::Swarm,
             ..EndpointAdd::default()
         };
         let created = self.add(&network, &add).await.map_err(|error| self.explain(error, interface))?;
         let endpoint = Endpoint {
             network: request.network_id.clone(),
             id: created.id,
-            ips: add.ips,
+            ips,
             mac: created.mac,
             device: add.ifname,
         };
@@ -100,12 +104,17 @@ impl<A: AgentApi> Driver<A> {
         };
         if let Err(AgentError::Missing(_)) = self.agent.network(&add.network).await {
             self.ensure(&network.create).await?;
-        } else {
-            let stale = self.stale(add).ok_or(DriverError(why))?;
+        } else if let Some(stale) = self.stale(add) {
             self.agent.delete_endpoint(&stale).await.or_else(missing_is_done).map_err(driver_error)?;
             self.update(|content| content.endpoints.retain(|_, known| known.id != stale))?;
+        } else if self.scope == Scope::Cluster {
+            return Err(DriverError(why));
         }
-        self.agent.add_endpoint(add).await.map_err(driver_error)
+        let allocated = self.scope == Scope::Swarm;
+        if allocated {
+            self.wait_for_release(add).await?;
+        }
+        self.agent.add_endpoint(&EndpointAdd { allocated, ..add.clone() }).await.map_err(driver_error)
     }
 
     /// Finds an endpoint that has a requested address but no running container. An engine reuses freed addresses even
@@ -121,7 +130,7 @@ impl<A: AgentApi> Driver<A> {
         })
     }
 
-    /// Returns the container's device and gateways.
+    /// Returns the container's device, gateways and routes.
     pub(in crate::docker) fn join(&self, request: &EndpointRequest) -> DriverResult<Joined> {
         let found = self.read(|content| {
             let endpoint = content.endpoints.get(&request.endpoint_id)?.clone();
@@ -136,6 +145,7 @@ impl<A: AgentApi> Driver<A> {
         })?;
         let gateway = |is_v6| network.as_ref().and_then(|network| gateway(network, &endpoint, is_v6));
         Ok(Joined {
+            static_routes: network.as_ref().map(|network| routes(network, &endpoint)).unwrap_or_default(),
             gateway: gateway(false).unwrap_or_default(),
             gateway_ipv6: gateway(true).unwrap_or_default(),
             interface_name: InterfaceName { src_name: endpoint.device, dst_prefix: PREFIX.to_owned() },
@@ -155,11 +165,24 @@ impl<A: AgentApi> Driver<A> {
     }
 }
 
-/// The gateway of an egress network for a family, if the endpoint has an address of that family.
+/// The subnet of the network that has the endpoint's address of a family.
+fn own_subnet(network: &Network, endpoint: &Endpoint, is_v6: bool) -> Option<IpNet> {
+    endpoint.ips.iter().filter(|ip| ip.contains(':') == is_v6).find_map(|ip| network.subnet_of(ip))
+}
+
+/// The gateway of an egress network in the endpoint's subnet of a family.
 fn gateway(network: &Network, endpoint: &Endpoint, is_v6: bool) -> Option<String> {
-    let is_same_family = |ip: &&String| ip.contains(':') == is_v6;
-    endpoint.ips.iter().find(is_same_family)?;
-    network.create.gateways.iter().filter(|_| network.create.egress).find(is_same_family).cloned()
+    let subnet = own_subnet(network, endpoint, is_v6).filter(|_| network.create.egress)?;
+    let is_on_link = |gateway: &&String| gateway.parse().is_ok_and(|ip: IpAddr| subnet.contains(&ip));
+    network.create.gateways.iter().find(is_on_link).cloned()
+}
+
+/// On-link routes to the network's other subnets, which share its broadcast domain.
+fn routes(network: &Network, endpoint: &Endpoint) -> Vec<StaticRoute> {
+    let is_other = |subnet: &IpNet| {
+        own_subnet(network, endpoint, subnet.addr().is_ipv6()).is_some_and(|own| own != *subnet)
+    };
+    network.subnets().filter(is_other).map(StaticRoute::on_link).collect()
 }
 
 /// The stable name of the container's device until the engine renames it.

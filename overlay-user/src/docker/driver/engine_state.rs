@@ -1,12 +1,33 @@
-//! What the driver knows about the engine: its data path address and its running containers.
+//! What the driver knows about the engine: its data path address, its running containers and its own overlay networks.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::PoisonError};
-
-use super::{Driver, Scope};
-use crate::docker::{
-    agent::AgentApi,
-    wire::{Discovered, NODE_DISCOVERY},
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::PoisonError,
+    time::Duration,
 };
+
+use tokio::time::{Instant, timeout};
+
+use super::{Driver, DriverError, DriverResult, Scope};
+use crate::{
+    docker::{
+        agent::AgentApi,
+        wire::{Discovered, NODE_DISCOVERY},
+    },
+    util::words::quoted,
+};
+
+/// How long a request waits for a current list of the engine's networks. An engine that is starting serves none.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The VNIs that Docker's own overlay driver uses.
+pub(super) struct BuiltinVnis {
+    /// When the list was requested.
+    listed: Instant,
+    /// The name of each VNI's network.
+    networks: BTreeMap<u32, String>,
+}
 
 impl<A: AgentApi> Driver<A> {
     /// Handles a discovered swarm node. For this host, the node's address is the data path address.
@@ -22,6 +43,34 @@ impl<A: AgentApi> Driver<A> {
     /// The data path address, once the engine has reported it.
     pub(in crate::docker) fn data_path(&self) -> Option<IpAddr> {
         *self.data_path.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the networks of Docker's own overlay driver by VNI, from a list that was requested at `listed`.
+    pub(in crate::docker) fn set_builtin_vnis(&self, listed: Instant, networks: BTreeMap<u32, String>) {
+        self.builtin_vnis.send_replace(Some(BuiltinVnis { listed, networks }));
+    }
+
+    /// Refuses a VNI that a network of Docker's own overlay driver has: our programs would take its packets.
+    pub(super) async fn check_vni(&self, vni: Option<u32>) -> DriverResult<()> {
+        let Some(vni) = vni else { return Ok(()) };
+        // That network may be only milliseconds old, so have the background task list the networks again.
+        let (now, mut known) = (Instant::now(), self.builtin_vnis.subscribe());
+        self.changed.notify_one();
+        let is_current =
+            |known: &Option<BuiltinVnis>| known.as_ref().is_some_and(|known| known.listed >= now);
+        if timeout(LIST_TIMEOUT, known.wait_for(is_current)).await.is_err() {
+            tracing::warn!(
+                vni,
+                "the engine does not list its networks; checking the VNI against the last list"
+            );
+        }
+        let owner = known.borrow().as_ref().and_then(|known| known.networks.get(&vni).cloned());
+        owner.map_or(Ok(()), |owner| {
+            Err(DriverError(format!(
+                "VNI {vni} belongs to network {} of Docker's overlay driver; choose another, or leave out the option",
+                quoted(&owner)
+            )))
+        })
     }
 
     /// Records the endpoints of the running containers.

@@ -3,14 +3,18 @@
 mod allocator;
 mod egress;
 mod fake;
+mod parity;
 
-use std::{net::IpAddr, path::Path};
+use std::{collections::BTreeMap, net::IpAddr, path::Path};
 
 use self::fake::Fake;
 use super::*;
 use crate::docker::{
     ipam::{PoolRequest, RequestPool},
-    wire::{CreateEndpoint, EndpointRequest, GENERIC, Interface},
+    wire::{
+        ADDRESS_SPACE, AllocateNetwork, CreateEndpoint, CreateNetwork, ENABLE_IPV6, EndpointRequest, GENERIC,
+        Interface, NetworkRequest, Pool,
+    },
 };
 
 type Tested = Driver<std::sync::Arc<Fake>>;
@@ -224,13 +228,14 @@ async fn swarm_addresses_are_leased_and_reference_counted() {
 }
 
 #[tokio::test]
-async fn an_internal_network_has_no_egress_and_ipv6_needs_a_subnet() {
+async fn an_internal_network_has_no_egress_and_standalone_ipv6_needs_a_subnet() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_, driver) = driver(dir.path(), Scope::Swarm);
     let internal = serde_json::json!({ "com.docker.network.internal": true, GENERIC: { "vni": "42" } });
     driver.create_network(create(internal)).await.expect("made");
     driver.create_endpoint(endpoint("e1", "10.1.0.3/24")).await.expect("made");
     assert!(driver.join(&of("e1")).expect("it is there").disable_gateway_service);
+    let (_, driver) = self::driver(dir.path(), Scope::Cluster);
     let ipv6 = create(serde_json::json!({ ENABLE_IPV6: true }));
     let refused = driver.create_network(ipv6).await.expect_err("no subnet");
     assert!(refused.0.contains("--subnet fd00"), "{refused}");

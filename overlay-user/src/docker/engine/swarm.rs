@@ -89,6 +89,9 @@ pub(super) fn swarm_of(host_name: &str, info: SwarmInfo) -> Result<Swarm, Engine
         let addr: SocketAddr = peer.addr?.parse().ok()?;
         Some(Manager { node_id: peer.node_id?, addr: SocketAddr::new(addr.ip(), KEY_PORT) })
     });
+    // The engine lists them in random order.
+    let mut managers: Vec<Manager> = managers.collect();
+    managers.sort_by_key(|manager| manager.addr);
     let port = info.cluster.and_then(|cluster| cluster.data_path_port);
     let port = port.and_then(|port| port.try_into().ok()).filter(|port| ![0, VXLAN_PORT].contains(port));
     // Swarm accepts host names that are not valid node names.
@@ -96,7 +99,7 @@ pub(super) fn swarm_of(host_name: &str, info: SwarmInfo) -> Result<Swarm, Engine
     Ok(Swarm::Member(Member {
         name,
         addr: addr.ok_or(EngineError::MissingField("address of the node"))?,
-        managers: managers.collect(),
+        managers,
         port,
         is_manager: info.control_available.unwrap_or_default(),
         node_id,

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::{Dockerd, EngineError};
-use crate::{
-    api::client::{Client, ClientError},
-    cluster::{PUBLISH_LABEL, ServiceId},
-};
+use crate::cluster::{PUBLISH_LABEL, ServiceId};
 
 /// The tasks whose desired state is running: `{"desired-state":["running"]}`.
 const RUNNING_TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22running%22%5D%7D";
+/// The states of a task between its assignment to a node and `running`.
+const STARTING: [&str; 5] = ["assigned", "accepted", "preparing", "ready", "starting"];
+/// The states of a service whose tasks are being replaced.
+const UPDATING: [&str; 2] = ["updating", "rollback_started"];
 
 /// A service on a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub(in crate::docker) struct Services {
     pub(in crate::docker) served: BTreeMap<String, SwarmService>,
     /// The services that request published ports, by name.
     pub(in crate::docker) labelled: BTreeMap<String, Labelled>,
+    /// Whether a task is starting or an update is in progress, so that backends will change without an event.
+    pub(in crate::docker) is_converging: bool,
 }
 
 /// A service with the label `PUBLISH_LABEL`.
@@ -51,6 +54,8 @@ struct Service {
     spec: Spec,
     #[serde(rename = "Endpoint", default)]
     endpoint: Endpoint,
+    #[serde(rename = "UpdateStatus", default)]
+    update: Option<Status>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -110,16 +115,14 @@ struct Network {
 impl Dockerd {
     /// The services of the swarm; `None` if this is not a manager.
     pub(in crate::docker) async fn services(&self) -> Result<Option<Services>, EngineError> {
-        self.connect().await?;
-        let client = Client::new(self.found().clone().ok_or(EngineError::None)?.socket);
-        let services: Vec<Service> = match client.get("/services").await {
-            Ok(services) => services,
-            Err(ClientError::Refused { .. }) => return Ok(None),
-            Err(error) => return Err(EngineError::ListFailed("services", error)),
-        };
-        let Services { mut served, mut labelled } = Services::default();
+        if self.manager().is_none() {
+            return Ok(None);
+        }
+        let services: Vec<Service> = self.list("services", "/services").await?;
+        let Services { mut served, mut labelled, mut is_converging } = Services::default();
         let mut ids = BTreeMap::<_, Vec<_>>::new();
         for mut service in services {
+            is_converging |= service.update.is_some_and(|update| UPDATING.contains(&update.state.as_str()));
             let label = service.spec.labels.as_mut().and_then(|labels| labels.remove(PUBLISH_LABEL));
             if let Some(label) = label {
                 labelled.insert(service.spec.name.clone(), Labelled { label, ids: BTreeSet::new() });
@@ -135,10 +138,10 @@ impl Dockerd {
             }
         }
         if served.is_empty() {
-            return Ok(Some(Services { served, labelled }));
+            return Ok(Some(Services { served, labelled, is_converging: false }));
         }
-        let tasks: Vec<Task> =
-            client.get(RUNNING_TASKS).await.map_err(|error| EngineError::ListFailed("tasks", error))?;
+        let tasks: Vec<Task> = self.list("tasks", RUNNING_TASKS).await?;
+        is_converging |= tasks.iter().any(|task| STARTING.contains(&task.status.state.as_str()));
         for task in tasks.into_iter().filter(|task| task.status.state == "running") {
             for attachment in task.networks_attachments.into_iter().flatten() {
                 let key = (task.service_id.clone(), attachment.network.id);
@@ -148,7 +151,7 @@ impl Dockerd {
                 }
             }
         }
-        Ok(Some(Services { served, labelled }))
+        Ok(Some(Services { served, labelled, is_converging }))
     }
 }
 

@@ -14,7 +14,7 @@ async fn with_endpoint(dir: &Path, options: serde_json::Value) -> (std::sync::Ar
     (fake, driver)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn join_returns_a_gateway_only_for_egress_networks() {
     for (option, is_ours) in [("", true), ("true", true), ("false", false)] {
         let dir = tempfile::tempdir().expect("a directory");
@@ -57,7 +57,7 @@ async fn an_existing_network_must_have_the_requested_egress() {
     driver.create_network(with()).await.expect_err("different gateway");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ports_are_published_and_unpublished() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = with_endpoint(dir.path(), serde_json::json!({ "vni": "42", "egress": "" })).await;

@@ -10,8 +10,8 @@ use ipnet::IpNet;
 
 use crate::{
     api::types::{
-        EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkCreate, NetworkInfo, PortPublish,
-        PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkCreate, NetworkInfo, NodeInfo,
+        PortPublish, PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
     docker::agent::{AgentApi, AgentError},
 };
@@ -24,6 +24,7 @@ pub(super) struct Fake(Mutex<State>);
 pub(super) struct State {
     pub(super) networks: Vec<NetworkInfo>,
     pub(super) endpoints: Vec<EndpointInfo>,
+    pub(super) nodes: Vec<NodeInfo>,
     pub(super) is_unavailable: bool,
     pub(super) leased: usize,
     /// The ports that were last published, by endpoint.
@@ -52,7 +53,7 @@ fn info(create: &NetworkCreate) -> NetworkInfo {
         subnets: create.subnets.clone(),
         gateways: create.gateways.clone(),
         mtu: create.mtu,
-        encrypted: false,
+        encrypted: create.encrypted.unwrap_or_default(),
         internal: create.internal,
         host: create.host,
         egress: create.egress,
@@ -70,6 +71,10 @@ impl AgentApi for Arc<Fake> {
 
     async fn networks(&self) -> Result<Vec<NetworkInfo>, AgentError> {
         Ok(self.available()?.networks.clone())
+    }
+
+    async fn nodes(&self) -> Result<Vec<NodeInfo>, AgentError> {
+        Ok(self.available()?.nodes.clone())
     }
 
     async fn endpoints(&self) -> Result<Vec<EndpointInfo>, AgentError> {
@@ -107,7 +112,10 @@ impl AgentApi for Arc<Fake> {
             // As the agent does.
             return Err(AgentError::Refused("no network".into()));
         }
-        if state.endpoints.iter().any(|other| other.network == add.network && other.ips == add.ips) {
+        let ips: Vec<String> =
+            add.ips.iter().filter_map(|ip| Some(ip.split('/').next()?.to_owned())).collect();
+        state.endpoints.retain(|other| other.local || other.ips != ips || !add.allocated);
+        if state.endpoints.iter().any(|other| other.network == add.network && other.ips == ips) {
             return Err(AgentError::Refused("the address is taken".into()));
         }
         let mac = add.mac.clone().unwrap_or_else(|| format!("02:42:00:00:00:{:02x}", add.ips[0].len()));
@@ -117,7 +125,7 @@ impl AgentApi for Arc<Fake> {
             node: "h1".into(),
             ifname: Some(add.ifname.clone()),
             mac,
-            ips: add.ips.clone(),
+            ips,
             name: None,
             local: true,
             state: EndpointState::Ready,
