@@ -118,7 +118,7 @@ fn own(lab: &DockerLab, host: usize) -> Result<BTreeSet<String>> {
 }
 
 /// Makes host `next` the only manager, and therefore the leader.
-fn transfer_leadership(lab: &DockerLab, next: usize, now: usize) -> Result<()> {
+pub(crate) fn transfer_leadership(lab: &DockerLab, next: usize, now: usize) -> Result<()> {
     let (successor, leader) = (lab.engine(next)?, lab.engine(now)?);
     let (next, now) = (&successor.name, &leader.name);
     leader.docker(&["node", "promote", next])?;

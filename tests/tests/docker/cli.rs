@@ -3,7 +3,10 @@
 use std::env;
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_lab::{docker::Engine, skip};
+use overlay_lab::{
+    docker::{CONVERGE_TIMEOUT, Engine, until},
+    skip,
+};
 use serde_json::Value;
 
 use crate::scenario::plugin;
@@ -25,6 +28,24 @@ pub(crate) fn binary() -> Result<String> {
 pub(crate) fn overlay(engine: &Engine, words: &[&str]) -> Result<Value> {
     let output = engine.run(&[&[binary()?.as_str()], words, &["--output", "json"]].concat())?;
     serde_json::from_str(&output).with_context(|| format!("`overlay {}` printed no JSON", words.join(" ")))
+}
+
+/// The `problems` or the `notes` of a host's status, as JSON text.
+pub(crate) fn status_field(engine: &Engine, key: &str) -> Result<String> {
+    // The exit code of a degraded node is 1.
+    let printed = engine.run(&["sh", "-c", "\"$0\" status --output json; true", &binary()?])?;
+    let status: Value = serde_json::from_str(&printed).context("`overlay status` printed no JSON")?;
+    Ok(status.get(key).map_or_else(|| "[]".to_owned(), Value::to_string))
+}
+
+/// Waits until a host's `problems` or `notes` contain all of `words`; without words, until there are none.
+pub(crate) fn wait_reported(engine: &Engine, key: &str, words: &[&str]) -> Result<()> {
+    until(&format!("the {key} of {} are {words:?}", engine.name), 2 * CONVERGE_TIMEOUT, || {
+        let found = status_field(engine, key)?;
+        let has_all = words.iter().all(|word| found.contains(word));
+        ensure!(has_all && words.is_empty() == (found == "[]"), "they are {found}");
+        Ok(())
+    })
 }
 
 /// Like `overlay`, for a command that prints a list.

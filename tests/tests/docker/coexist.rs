@@ -1,9 +1,12 @@
 //! Networks of Docker's built-in overlay driver alongside ours, on the same hosts and UDP port.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use overlay_lab::docker::{BUSYBOX, DockerLab, WEB};
 
-use crate::scenario::{reached, swarm};
+use crate::{
+    cli::{is_ours, rows, wait_reported},
+    scenario::{reached, swarm},
+};
 
 #[test]
 fn builtin_overlay_networks_coexist_with_ours() -> Result<()> {
@@ -16,6 +19,31 @@ fn builtin_overlay_networks_coexist_with_ours() -> Result<()> {
     check(&lab, &["theirs"])?;
     up(&lab, "second", false)?;
     check(&lab, &["theirs", "second"])
+}
+
+#[test]
+fn a_vni_of_both_drivers_is_refused_or_reported() -> Result<()> {
+    if !is_ours("coexist::a_vni_of_both_drivers_is_refused_or_reported") {
+        return Ok(());
+    }
+    let lab = swarm("vni")?;
+    let manager = lab.manager()?;
+    let builtin = |name: &str, vni: u32| {
+        let option = format!("com.docker.network.driver.overlay.vxlanid_list={vni}");
+        manager.docker(&["network", "create", "--driver", "overlay", "--opt", &option, name])
+    };
+    builtin("theirs", 5000)?;
+    lab.network_create("late", &["--opt", "vni=5000"])?;
+    wait_reported(manager, "notes", &["network_refused", "VNI 5000", "theirs"])?;
+    ensure!(rows(manager, &["network", "list"])?.is_empty(), "the cluster has the network");
+    lab.network_remove("late")?;
+    lab.network_create("early", &["--opt", "vni=5001"])?;
+    wait_reported(manager, "notes", &[])?;
+    wait_reported(manager, "problems", &[])?;
+    builtin("later", 5001)?;
+    wait_reported(manager, "problems", &["docker_vni_conflict", "VNI 5001", "early", "later"])?;
+    lab.network_remove("later")?;
+    wait_reported(manager, "problems", &[])
 }
 
 /// Creates a network with a web server and a client on every host.

@@ -19,7 +19,7 @@ use overlay_lab::{
 };
 
 use crate::{
-    cli::{binary, is_ours, overlay, refused, text},
+    cli::{is_ours, overlay, refused, status_field, text},
     outside::{self, NAME, NAME_SERVER, SERVER},
     standalone::Standalone,
     vips::ANSWER,
@@ -80,14 +80,6 @@ fn egress_uses_our_gateway_and_a_single_interface() -> Result<()> {
 /// The problems that a host's agent reports.
 fn problems(engine: &Engine) -> Result<String> {
     status_field(engine, "problems")
-}
-
-/// One field of a host's status, as JSON text.
-fn status_field(engine: &Engine, part: &str) -> Result<String> {
-    // `overlay status` exits with an error while there are problems.
-    let status = engine.run(&["sh", "-c", "\"$0\" status --output json; true", &binary()?])?;
-    let status: serde_json::Value = serde_json::from_str(&status).context("the status is not JSON")?;
-    Ok(status[part].to_string())
 }
 
 fn refusals(standalone: &Standalone) -> Result<()> {
@@ -196,7 +188,7 @@ fn run(standalone: &Standalone, host: usize, name: &str, options: &[&str], image
 }
 
 /// Adds the iptables rules that the documentation gives for hosts with Docker.
-fn allow(engine: &Engine) -> Result<()> {
+pub(crate) fn allow(engine: &Engine) -> Result<()> {
     allow_by(engine, "iptables")
 }
 

@@ -21,7 +21,7 @@ const MARKS: &[&str] = &["mark-docker"];
 const CLOSED: u16 = 9;
 
 /// Whether the kernel has WireGuard.
-fn has_wireguard() -> Result<bool> {
+pub(crate) fn has_wireguard() -> Result<bool> {
     // Load the module in case it is not loaded on demand.
     let _absent = Command::new("modprobe").arg("wireguard").output();
     Ok(Netns::new("ovd-has-wireguard")?.ip("link add wg0 type wireguard").is_ok())

@@ -5,21 +5,25 @@
 //! engine in `OVERLAY_ENGINE_DIR`, and the rest use the machine's own. Each scenario prints which.
 
 mod addresses;
+mod allow_ips;
 mod attach;
 mod churn;
 mod cli;
 mod coexist;
 mod compose;
 mod data_path;
+mod differential;
 mod egress;
 mod encrypted;
 mod gc;
 mod hold;
+mod idle;
 mod ipvs;
 mod isolation;
 mod key;
 mod live_restore;
 mod machine;
+mod managers;
 mod multicast;
 mod names;
 mod outside;

@@ -23,7 +23,8 @@ const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
-const CI_DOCKER: [&str; 5] = ["machine::", "plugin::", "restart::", "services::", "three_commands::"];
+const CI_DOCKER: [&str; 6] =
+    ["differential::", "machine::", "plugin::", "restart::", "services::", "three_commands::"];
 /// The number of clusters that CI simulates.
 pub(super) const CI_SEEDS: u64 = 100;
 
@@ -84,7 +85,7 @@ impl Selection {
     pub(super) fn omitted(self, tier: Tier) -> Option<(&'static str, &'static str)> {
         match (self, tier) {
             (Self::Rest, Tier::Docker) => {
-                Some(("docker: all but five modules", "too slow for CI; run `cargo xtask test docker`"))
+                Some(("docker: all but six modules", "too slow for CI; run `cargo xtask test docker`"))
             }
             (Self::Rest, Tier::Sim) => {
                 Some(("sim: 900 of 1000 clusters", "too slow for CI; run `cargo xtask test sim`"))

@@ -127,6 +127,26 @@ fn service_is_reachable_through_nodes_without_a_task() -> Result<()> {
 }
 
 #[test]
+fn a_service_in_several_networks_replies_on_its_port() -> Result<()> {
+    if !is_ours("egress::label::a_service_in_several_networks_replies_on_its_port") {
+        return Ok(());
+    }
+    let site = Site::empty("several")?;
+    site.lab.network_create("a-plain", &[])?;
+    let names = ["b", "c", "d", "e"];
+    names.iter().try_for_each(|name| site.lab.network_create(name, &["--opt", "egress"]).map(drop))?;
+    // The networks' IDs are random. Take each pair, so that some are in another order than their names.
+    let pairs =
+        names.iter().enumerate().flat_map(|(at, one)| names[..at].iter().map(move |other| (*one, *other)));
+    for (port, (one, other)) in (8080..).zip(pairs) {
+        let label = format!("overlay.publish={port}:80");
+        let options = ["--endpoint-mode", "vip", "--network", one, "--network", other, "--label", &label];
+        site.lab.service_create(&format!("service{port}"), "a-plain", &options, &[ANSWER])?;
+    }
+    (8080..8086).try_for_each(|port| site.reached(port))
+}
+
+#[test]
 fn publish_errors_are_reported_and_removal_frees_the_ports() -> Result<()> {
     if !is_ours("egress::label::publish_errors_are_reported_and_removal_frees_the_ports") {
         return Ok(());
