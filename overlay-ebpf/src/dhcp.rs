@@ -1,6 +1,11 @@
-//! Recognises DHCP server messages, for the rogue DHCP check.
+//! Recognises DHCP messages, for the source checks.
 
-use overlay_common::header::Ports;
+use overlay_common::{
+    Ip16,
+    header::{Ports, protocol},
+};
+
+use crate::{inner::Ip, packet::Family};
 
 /// UDP ports of DHCP, big-endian.
 pub(crate) struct Dhcp {
@@ -16,6 +21,18 @@ impl Dhcp {
     pub(crate) fn is_server_message(&self, ports: Ports) -> bool {
         ports.src == self.server || ports.dst == self.client
     }
+}
+
+/// Whether a packet is the broadcast of a DHCP client that has no address yet (RFC 2131 section 4.1).
+#[inline(always)]
+pub(crate) fn is_unconfigured_client(ip: &Ip) -> bool {
+    ip.family == Family::V4
+        && ip.src == Ip16::v4([0; 4])
+        && ip.dst == Ip16::v4([255; 4])
+        && ip.protocol == protocol::UDP
+        && !ip.fragment
+        && ip.ports.src == DHCP_V4.client
+        && ip.ports.dst == DHCP_V4.server
 }
 
 /// RFC 2131 section 4.1.

@@ -5,10 +5,12 @@
 
 mod check;
 mod decide;
+mod owner;
 
 use aya_ebpf::programs::TcContext;
 use overlay_common::{
     Counter, DropReason,
+    header::Eth,
     map::{Fdb, Port},
     mark,
 };
@@ -66,12 +68,14 @@ fn frame(pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
             None => (decide::slow_path(&pkt, port, &flow)?, flow),
         }
     } else {
+        stage::result(owner::check(pkt.skb()))?;
         let outcome = stage::result(check::frame(pkt.skb()))?;
         let flow = maps::context()?.flow;
         let decision = match outcome {
-            CHECKED => decide::slow_path(&pkt, port, &flow)?,
+            UNKNOWN_NEIGH if pkt.at::<Eth>(0)?.dst.is_multicast() => Decision::FloodRequest,
+            // A unicast request verifies a cached neighbour, such as the holder of a floating address.
+            CHECKED | UNKNOWN_NEIGH => decide::slow_path(&pkt, port, &flow)?,
             REPLY => Decision::Reply,
-            UNKNOWN_NEIGH => Decision::FloodRequest,
             _ => return Err(DropReason::KernelRefused),
         };
         (decision, flow)

@@ -13,7 +13,10 @@ mod replicate;
 mod snoop;
 mod source_check;
 
-use overlay_common::{DropReason, Ip16, map::Port};
+use overlay_common::{
+    DropReason, Ip16,
+    map::{GroupKey, Port},
+};
 
 use self::{
     replicate::{FOR_AGENT, replicate},
@@ -21,6 +24,13 @@ use self::{
     source_check::check_source,
 };
 use crate::{Verdict, maps, packet::Packet, stage};
+
+/// Whether ARP and ND for addresses that are not in the tables are replicated in a network.
+#[inline(always)]
+pub(crate) fn floods_neigh(vni: u32) -> bool {
+    maps::has_multicast(vni)
+        || maps::listener(&GroupKey::new(vni, GroupKey::UNKNOWN_NEIGH, false, 0)).is_some()
+}
 
 /// Handles a multicast frame from a container.
 #[inline(always)]

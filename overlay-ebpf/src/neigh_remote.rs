@@ -15,7 +15,7 @@ use overlay_common::{
 use crate::{
     inner, maps,
     maps::Network,
-    nd_message,
+    multicast, nd_message,
     packet::{ETH, Packet},
 };
 
@@ -39,12 +39,12 @@ impl Sender<'_> {
     }
 
     /// Whether the sender owns an address. An address missing from the tables may be one of its `allowed_ips`, which
-    /// its own node, if any, has checked. Such requests cross the underlay only in networks with multicast.
+    /// its own node, if any, has checked.
     #[inline(always)]
     fn has_ip(&self, ip: Ip16, is_external: bool) -> bool {
         match maps::neigh(self.network, ip) {
-            Ok(found) => found.0 == self.mac,
-            Err(_) => !is_external && maps::has_multicast(self.network.vni),
+            Ok(found) => found.0.word() == self.mac.word(),
+            Err(_) => !is_external && multicast::floods_neigh(self.network.vni),
         }
     }
 

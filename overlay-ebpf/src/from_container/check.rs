@@ -8,7 +8,7 @@ use overlay_common::{
 };
 
 use crate::{
-    dhcp::{DHCP_V4, DHCP_V6, Dhcp},
+    dhcp::{self, DHCP_V4, DHCP_V6, Dhcp},
     inner::{self, Flow, Ip},
     maps,
     neigh::{self, Next},
@@ -86,7 +86,7 @@ fn check(pkt: Packet<'_>, port: &Port, flow: &mut Flow) -> Result<Next, DropReas
 fn check_source(port: &Port, ip: &Ip, dhcp: &Dhcp, mark: u32) -> Result<(), DropReason> {
     // `::` is the source of duplicate address detection and of MLD reports before an address is assigned (RFC 4862
     // section 5.4.2, RFC 3590). Both are multicast.
-    let unspecified = ip.src == Ip16::ZERO && ip.dst.is_v6_multicast();
+    let unspecified = ip.src == Ip16::ZERO && ip.dst.is_v6_multicast() || dhcp::is_unconfigured_client(ip);
     // An IPv4-mapped source in an IPv6 header would be mistaken for that IPv4 address.
     let mapped = ip.family == Family::V6 && ip.src.is_v4();
     // Only our firewall rules set this mark, so without them no external traffic gets in.

@@ -46,6 +46,22 @@ pub(super) fn read(pkt: Packet<'_>) -> Result<(Packet<'_>, Recipients), DropReas
     }
 }
 
+/// Whether a frame is ARP, or a neighbour solicitation or advertisement.
+#[inline(always)]
+pub(super) fn is_neigh(pkt: &Packet<'_>) -> bool {
+    const NEXT_HEADER: usize = ETH + 6;
+    const ICMP_TYPE: usize = ETH + size_of::<Ipv6Hdr>();
+    let byte = |offset| pkt.copy::<[u8; 2]>(offset).map_or(0, |bytes| bytes[0]);
+    match pkt.at::<Eth>(0).map(|eth| eth.ethertype) {
+        Ok(ethertype::ARP) => true,
+        Ok(ethertype::IPV6) => {
+            byte(NEXT_HEADER) == protocol::ICMPV6
+                && matches!(byte(ICMP_TYPE), icmpv6::NEIGHBOUR_SOLICITATION | icmpv6::NEIGHBOUR_ADVERTISEMENT)
+        }
+        _ => false,
+    }
+}
+
 #[inline(always)]
 fn to_ipv4(pkt: Packet<'_>, is_broadcast: bool) -> Result<(Packet<'_>, Recipients), DropReason> {
     let pkt = pkt.pull(ETH + size_of::<Ipv4Hdr>())?;

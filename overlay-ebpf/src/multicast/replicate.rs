@@ -35,14 +35,17 @@ pub(super) const fn rate_slot(ifindex: u32, vtep: Ip16) -> u32 {
 
 #[inline(always)]
 fn step(pkt: Packet<'_>, vni: u32, ifindex: u32, index: u32) -> Result<i64, DropReason> {
-    if !maps::has_multicast(vni) {
+    let (pkt, group, cost) = if maps::has_multicast(vni) {
+        match recipients::read(pkt)? {
+            (_, Recipients::Agent) => return Ok(FOR_AGENT),
+            (pkt, Recipients::All) => (pkt, GroupKey::ALL, rate_limit::TO_ALL),
+            (pkt, Recipients::Listeners(group)) => (pkt, group, rate_limit::TO_LISTENER),
+        }
+    } else if recipients::is_neigh(&pkt) && super::floods_neigh(vni) {
+        // Without multicast, this group is the whole network, so that it also carries announcements.
+        (pkt, GroupKey::UNKNOWN_NEIGH, rate_limit::TO_ALL)
+    } else {
         return Err(DropReason::Bum);
-    }
-    let (pkt, to) = recipients::read(pkt)?;
-    let (group, cost) = match to {
-        Recipients::Agent => return Ok(FOR_AGENT),
-        Recipients::All => (GroupKey::ALL, rate_limit::TO_ALL),
-        Recipients::Listeners(group) => (group, rate_limit::TO_LISTENER),
     };
     if !maps::is_within_rate(index) {
         return Err(DropReason::TooManyCopies);

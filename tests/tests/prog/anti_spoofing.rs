@@ -10,6 +10,8 @@ use overlay_tests::{
     harness::Kernel,
 };
 
+use crate::{arp::Arp, nd::Message};
+
 fn from_v4(src: &str) -> Vec<u8> {
     let packet = v4(src.parse().expect("an address"), REMOTE.v4, IpNumber::UDP, &udp(1, 2, b"x"));
     eth(REMOTE.mac, OWN.mac, 0x0800, &packet)
@@ -93,11 +95,11 @@ fn only_the_own_link_local_address_is_allowed() {
 fn a_prefix_of_one_family_admits_none_of_the_other() {
     let mut kernel = Kernel::fixture();
     kernel.set_port(&port(&[prefix(Ipv6Addr::UNSPECIFIED, 0)], 0));
-    kernel.refuses(&from_v4("10.1.0.2"), DropReason::SpoofedIp);
-    kernel.sends(&from_v6("fd00:1::2"));
+    kernel.refuses(&from_v4("10.1.0.200"), DropReason::SpoofedIp);
+    kernel.sends(&from_v6("fd00:1::c8"));
     kernel.set_port(&port(&[prefix(Ipv4Addr::UNSPECIFIED, 0)], 0));
-    kernel.refuses(&from_v6("fd00:1::2"), DropReason::SpoofedIp);
-    kernel.sends(&from_v4("10.1.0.2"));
+    kernel.refuses(&from_v6("fd00:1::c8"), DropReason::SpoofedIp);
+    kernel.sends(&from_v4("10.1.0.200"));
 }
 
 #[test]
@@ -108,7 +110,7 @@ fn ipv4_mapped_source_is_always_spoofed() {
         kernel.refuses(&from_v6(mapped), DropReason::SpoofedIp);
     }
     kernel.sends(&from_v6("::fffe:10.1.0.2"));
-    kernel.sends(&from_v4("10.1.0.2"));
+    kernel.sends(&from_v4("10.1.0.200"));
 }
 
 #[test]
@@ -153,4 +155,30 @@ fn source_check_applies_to_local_delivery() {
     }
     let counter = overlay_common::Counter::ToLocal;
     kernel.redirects(overlay_tests::harness::Hook::FromContainer, &udp_v4(&OWN, &LOCAL), counter);
+}
+
+#[test]
+fn an_allowed_prefix_excludes_the_addresses_of_other_endpoints() {
+    let mut kernel = Kernel::fixture();
+    kernel.set_port(&port(&[prefix(Ipv4Addr::UNSPECIFIED, 0), prefix(Ipv6Addr::UNSPECIFIED, 0)], 0));
+    for (endpoint, is_free) in [(LOCAL, false), (REMOTE, false), (NOBODY, true), (OWN, true)] {
+        let mut frames = vec![
+            (from_v4(&endpoint.v4.to_string()), DropReason::SpoofedIp),
+            (Arp::reply(endpoint.v4, &REMOTE), DropReason::SpoofedArp),
+        ];
+        for ip in [endpoint.v6, endpoint.mac.link_local()] {
+            frames.push((from_v6(&ip.to_string()), DropReason::SpoofedIp));
+            frames.push((
+                Message { target: ip, ..Message::advertisement(&REMOTE) }.frame(),
+                DropReason::SpoofedNd,
+            ));
+        }
+        for (frame, reason) in frames {
+            if is_free {
+                kernel.sends(&frame);
+            } else {
+                kernel.refuses(&frame, reason);
+            }
+        }
+    }
 }

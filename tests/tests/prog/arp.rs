@@ -9,6 +9,8 @@ use overlay_tests::{
     harness::{Hook, Kernel},
 };
 
+use crate::nd::Message;
+
 /// The fields of an ARP packet.
 pub(crate) struct Arp {
     oper: u8,
@@ -19,6 +21,12 @@ pub(crate) struct Arp {
 impl Arp {
     pub(crate) fn request(target: &EndpointAddrs) -> Self {
         Self { oper: 1, sender: (OWN.mac, OWN.v4), target: (MacAddr::ZERO, target.v4) }
+    }
+
+    /// A frame in which `OWN` tells an endpoint that it has an address.
+    pub(crate) fn reply(ip: Ipv4Addr, to: &EndpointAddrs) -> Vec<u8> {
+        let reply = Self { oper: 2, sender: (OWN.mac, ip), target: (to.mac, to.v4) };
+        eth(to.mac, OWN.mac, 0x0806, &reply.packet())
     }
 
     fn packet(&self) -> Vec<u8> {
@@ -58,6 +66,15 @@ fn unicast_arp_request_is_answered() {
     let frame = eth(REMOTE.mac, OWN.mac, 0x0806, &Arp::request(&REMOTE).packet());
     let reply = kernel.redirects(Hook::FromContainer, &frame, Counter::ArpAnswered);
     assert_eq!(reply[..12], [OWN.mac.octets(), REMOTE.mac.octets()].concat());
+}
+
+#[test]
+fn unicast_request_for_an_unknown_address_is_forwarded() {
+    let kernel = Kernel::fixture();
+    let solicitation = Message { to: (REMOTE.mac, NOBODY.v6), ..Message::solicitation(NOBODY.v6) };
+    for frame in [eth(REMOTE.mac, OWN.mac, 0x0806, &Arp::request(&NOBODY).packet()), solicitation.frame()] {
+        assert_eq!(read(&kernel.sends(&frame)).inner, frame);
+    }
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Only an endpoint that is allowed to run a DHCP server can send server messages.
 
+use std::net::Ipv4Addr;
+
 use etherparse::IpNumber;
-use overlay_common::{DropReason, map::Port};
+use overlay_common::{DropReason, MacAddr, map::Port};
 use overlay_tests::{
     fixture::{OWN, REMOTE, port},
     frames::{eth, extension, fragment_offset, udp, v4, v4_with, v6},
@@ -90,4 +92,24 @@ fn allowed_dhcp_server_is_forwarded() {
     kernel.set_port(&port(&[], Port::ALLOW_DHCP_SERVER));
     kernel.sends(&udp4_frame(67, 68));
     kernel.sends(&udp6_frame(547, 546));
+}
+
+#[test]
+fn only_a_clients_broadcast_may_have_the_unspecified_source() {
+    let kernel = Kernel::fixture();
+    let frame = |to, protocol, src, dst| {
+        let packet = v4(Ipv4Addr::UNSPECIFIED, to, protocol, &udp(src, dst, &[1; 240]));
+        eth(MacAddr::BROADCAST, OWN.mac, 0x0800, &packet)
+    };
+    // It passes the source check, and the fixture's network has no broadcast.
+    kernel.refuses(&frame(Ipv4Addr::BROADCAST, IpNumber::UDP, 68, 67), DropReason::Bum);
+    for spoofed in [
+        frame(REMOTE.v4, IpNumber::UDP, 68, 67),
+        frame(Ipv4Addr::BROADCAST, IpNumber::SCTP, 68, 67),
+        frame(Ipv4Addr::BROADCAST, IpNumber::UDP, 68, 53),
+        frame(Ipv4Addr::BROADCAST, IpNumber::UDP, 67, 67),
+        frame(Ipv4Addr::BROADCAST, IpNumber::UDP, 67, 68),
+    ] {
+        kernel.refuses(&spoofed, DropReason::SpoofedIp);
+    }
 }

@@ -15,10 +15,12 @@ use overlay_common::{
     mark::copy_to,
 };
 use overlay_tests::{
-    fixture::{DEVICE, EndpointAddrs, OWN, PLAIN, PLAIN_VTEP, REMOTE, VNI, VTEP},
+    fixture::{DEVICE, EndpointAddrs, NOBODY, OWN, PLAIN, PLAIN_VTEP, REMOTE, VNI, VTEP},
     frames::{EXPERIMENTAL, eth, icmpv6, read, udp, v4, v6, vxlan},
     harness::{Event, Hook, Kernel, Meta, Verdict},
 };
+
+use crate::{arp::Arp, nd::Message};
 
 const GROUPS: [Ip16; 2] = [Ip16::v4(GROUP.octets()), Ip16::v6(GROUP_V6.octets())];
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);
@@ -149,6 +151,21 @@ fn broadcast_is_flooded_to_all_ports_and_vteps() {
 }
 
 #[test]
+fn without_multicast_only_arp_and_nd_are_flooded() {
+    let mut kernel = Kernel::fixture();
+    set_members(&mut kernel, GroupKey::UNKNOWN_NEIGH, &[DEVICE, MISSING_DEVICE], &[]);
+    let announcement = Message { to: (GROUP_MAC_V6, ALL_NODES), ..Message::advertisement(&REMOTE) };
+    for frame in
+        [Arp::request(&NOBODY).broadcast(), Message::solicitation(NOBODY.v6).frame(), announcement.frame()]
+    {
+        counts(&kernel, Hook::FromContainer, &frame, &[(dropped(DropReason::KernelRefused), 1)]);
+    }
+    for frame in flooded_frames(&OWN).into_iter().chain(to_group(&OWN)).chain(reports(&OWN)) {
+        counts(&kernel, Hook::FromContainer, &frame, &[(dropped(DropReason::Bum), 1)]);
+    }
+}
+
+#[test]
 fn unforwardable_multicast_is_dropped() {
     let kernel = kernel(&[DEVICE, MISSING_DEVICE], &[0]);
     let data = udp(1000, 2000, b"hello");
@@ -197,7 +214,7 @@ fn membership_reports_reach_the_agent() {
         assert_eq!(snooped(), [((VNI, DEVICE, Ip16::ZERO), frame)]);
     }
     // The source need not be in the FDB: nodes report their containers' groups from an address of their own.
-    for from in [REMOTE, PLAIN, overlay_tests::fixture::NOBODY] {
+    for from in [REMOTE, PLAIN, NOBODY] {
         for frame in reports(&from) {
             counts(&kernel, Hook::FromUnderlay, &vxlan(VTEP, VNI, &frame), &[]);
             assert_eq!(snooped(), [((VNI, 0, Ip16::v4(VTEP.octets())), frame)]);

@@ -14,8 +14,8 @@ use overlay_common::{
     mark,
 };
 use overlay_tests::{
-    fixture::{EndpointAddrs, OWN, VNI},
-    frames::read,
+    fixture::{EndpointAddrs, NOBODY, OWN, REMOTE, VNI, port, prefix},
+    frames::{read, udp_v4, udp_v6},
     harness::{Event, Hook, Kernel, Verdict},
 };
 
@@ -221,5 +221,16 @@ fn hairpin_flow_works_for_a_pod_and_for_the_host() {
             if is_host { mark::ADMITTED } else { 0 },
         );
         assert_eq!(reply.frame, tcp(&SERVICE, &OWN, (80, 1000), "SA"));
+    }
+}
+
+#[test]
+fn an_allowed_prefix_excludes_the_pod_cidrs_of_other_nodes() {
+    let mut kernel = kernel(false);
+    kernel.set_port(&port(&[prefix(Ipv4Addr::UNSPECIFIED, 0), prefix(Ipv6Addr::UNSPECIFIED, 0)], 0));
+    for frame in [udp_v4, udp_v6] {
+        let from = |source| frame(&EndpointAddrs { mac: OWN.mac, ..source }, &REMOTE);
+        kernel.refuses(&from(pod(9)), DropReason::SpoofedIp);
+        kernel.sends(&from(NOBODY));
     }
 }

@@ -30,7 +30,7 @@ impl State {
         let (Some(cluster), Some(underlay)) = (self.cluster(), self.underlay()) else {
             return BTreeMap::new();
         };
-        let own = self.own_ports(cluster, |_| true).into_iter();
+        let own = self.own_ports(cluster, |_| true).into_iter().filter(|(network, _)| network.multicast);
         own.map(|(network, ports)| (network.vni, self.members(cluster, underlay, network, ports))).collect()
     }
 
@@ -56,6 +56,14 @@ impl State {
         selected: impl Fn(&str) -> bool,
     ) {
         for (network, ports) in self.own_ports(cluster, selected) {
+            // A floating address needs ARP and ND even without multicast. Pods resolve only their own node's addresses.
+            let has_allowed_ips =
+                self.allowed_ip_counts.get(network.name.as_str()).is_some_and(|nodes| !nodes.is_empty());
+            if !(network.multicast
+                || has_allowed_ips && !cluster.pod_cidrs.contains_key(network.name.as_str()))
+            {
+                continue;
+            }
             let members = self.members(cluster, underlay, network, ports);
             let ports = members.ports.iter().map(|port| Listener::Port(*port));
             let all = ports.chain(members.vteps.keys().map(|vtep| Listener::Vtep(*vtep)));
@@ -65,7 +73,9 @@ impl State {
             let learned = self.learned.get(&network.vni).into_iter().flatten();
             let learned = learned.map(|(group, listener)| (Group::Multicast(*group), *listener));
             let some = unknown_neigh.chain(learned).filter(|(_, listener)| members.contains(*listener));
-            let entries = all.map(|listener| (Group::All, listener)).chain(some);
+            let whole_network = if network.multicast { Group::All } else { Group::UnknownNeigh };
+            let entries =
+                all.map(|listener| (whole_network, listener)).chain(some.filter(|_| network.multicast));
             tables.listeners.extend(entries.map(|(group, listener)| {
                 // Local delivery is never encrypted.
                 let encrypted = network.encrypted && matches!(listener, Listener::Vtep(_));
@@ -91,7 +101,7 @@ impl State {
         ports.map(|(_, side)| Listener::Port(side.ifindex)).chain(vteps)
     }
 
-    /// The local ports of each `selected` network that has multicast enabled.
+    /// The local ports of each `selected` network.
     fn own_ports<'c>(
         &self,
         cluster: &'c Cluster,
@@ -103,9 +113,7 @@ impl State {
                 ports.entry(id.network()).or_default().insert(side.ifindex);
             }
         }
-        let networks =
-            ports.into_iter().filter_map(|(name, ports)| Some((cluster.networks.get(name)?, ports)));
-        networks.filter(|(network, _)| network.multicast).collect()
+        ports.into_iter().filter_map(|(name, ports)| Some((cluster.networks.get(name)?, ports))).collect()
     }
 
     fn members(
@@ -160,6 +168,10 @@ mod tests {
         );
         let silent = CLUSTER.replace("vni = 42\n", "vni = 42\nmulticast = false\n");
         state.apply(Event::Cluster(Cluster::parse(&silent).expect("valid")));
+        let neigh = [own, other].map(|listener| entry(Group::UnknownNeigh, listener));
+        assert_eq!(listeners(&state), neigh.into(), "an endpoint has allowed_ips");
+        let plain = silent.replace("allowed_ips = [\"192.168.0.0/16\"]\n", "");
+        state.apply(Event::Cluster(Cluster::parse(&plain).expect("valid")));
         assert!(listeners(&state).is_empty());
     }
 }
