@@ -86,13 +86,13 @@ impl Groups {
     /// Removes and returns the memberships that match `is_gone`.
     pub(super) fn remove_if(
         &mut self,
-        is_gone: impl Fn(Listener, &Membership) -> bool,
+        is_gone: impl Fn(IpAddr, Listener, &Membership) -> bool,
     ) -> Vec<(IpAddr, Listener)> {
         let all = self.groups.iter().flat_map(|(group, listeners)| {
             listeners.iter().map(move |(listener, membership)| ((*group, *listener), membership))
         });
         let gone: Vec<_> = all
-            .filter(|((_, listener), membership)| is_gone(*listener, membership))
+            .filter(|((group, listener), membership)| is_gone(*group, *listener, membership))
             .map(|(entry, _)| entry)
             .collect();
         for (group, listener) in &gone {

@@ -1,7 +1,8 @@
 //! The snooping state machine: sends queries and reports, and expires memberships.
 //!
 //! Memberships age by query rounds, not by the clock. So none expires during a time when no query could be sent: while
-//! this agent is stalled, or while the agent of the member's node is down.
+//! this agent is stalled, or while the agent of the member's node is down. Nor does one expire in a container that
+//! never replies to queries, whose firewall probably drops them: that ends with a leave message, or with the port.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -89,6 +90,8 @@ struct Network {
     ports: BTreeSet<Ifindex>,
     /// The ports that are due a general query.
     pending_queries: BTreeSet<Ifindex>,
+    /// The ports that have replied to a query in this round, each with whether that was by IGMP rather than MLD.
+    replied: BTreeSet<(Ifindex, bool)>,
     /// The number of query rounds so far.
     round: u32,
     /// The groups that gained their first or lost their last local member, and how many more times to report that.
@@ -150,6 +153,9 @@ impl Machine {
             Message::Report(records) => {
                 if records.iter().all(|(_, record)| *record == Record::Member) {
                     network.begin_round(from, now);
+                    if let Listener::Port(port) = from {
+                        network.replied.extend(records.iter().map(|(group, _)| (port, group.is_ipv4())));
+                    }
                 }
                 let (mut listeners_changed, mut to_query) = (false, Vec::new());
                 for (group, record) in records.iter().filter(|(group, _)| is_learned(*group)) {
@@ -226,7 +232,7 @@ impl Network {
             self.peers.entry(*vtep).or_insert(new).is_node = *is_node;
         }
         let (ports, peers) = (&self.ports, &self.peers);
-        let gone = self.groups.remove_if(|listener, _| match listener {
+        let gone = self.groups.remove_if(|_, listener, _| match listener {
             Listener::Port(port) => !ports.contains(&port),
             Listener::Vtep(vtep) => !peers.contains_key(&vtep),
         });
@@ -300,16 +306,18 @@ impl Network {
     }
 
     fn expire(&mut self, now: Instant) -> bool {
-        let gone =
-            self.groups.remove_if(|_, membership| membership.expires.is_some_and(|expires| expires <= now));
+        let gone = self
+            .groups
+            .remove_if(|_, _, membership| membership.expires.is_some_and(|expires| expires <= now));
         self.record_removals(&gone)
     }
 
     /// Expires the memberships that were not reported in the last rounds, and starts the next round.
     fn next_round(&mut self) -> bool {
-        let (round, peers) = (self.round, &self.peers);
-        let gone = self.groups.remove_if(|listener, membership| {
+        let (round, peers, replied) = (self.round, &self.peers, mem::take(&mut self.replied));
+        let gone = self.groups.remove_if(|group, listener, membership| {
             let node = match listener {
+                Listener::Port(port) if !replied.contains(&(port, group.is_ipv4())) => return false,
                 Listener::Port(_) => None,
                 Listener::Vtep(vtep) => peers.get(&vtep).filter(|peer| peer.is_node),
             };

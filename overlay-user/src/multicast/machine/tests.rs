@@ -128,6 +128,7 @@ fn silent_members_expire_unless_they_could_not_be_queried() {
     for _ in 0..4 {
         scenario.advance(QUERY_INTERVAL.as_secs());
         scenario.report(OTHER, &[(GROUP, Record::Member)]);
+        scenario.report(PORT, &[("239.9.9.9", Record::Member)]);
     }
     // The node's agent is down, but its containers may still be members.
     assert_eq!(scenario.listeners(GROUP), [OTHER, NODE]);
@@ -142,6 +143,21 @@ fn silent_members_expire_unless_they_could_not_be_queried() {
     scenario.now += 100 * QUERY_INTERVAL;
     scenario.advance(1);
     assert_eq!(scenario.listeners(GROUP), [OTHER]);
+}
+
+#[test]
+fn a_container_whose_firewall_drops_igmp_queries_stays_a_member_until_it_leaves() {
+    let mut scenario = Scenario::new();
+    scenario.report(PORT, &[(GROUP, Record::Join), (GROUP_V6, Record::Join)]);
+    for _ in 0..4 {
+        scenario.advance(QUERY_INTERVAL.as_secs());
+        scenario.report(PORT, &[("ff02::1:ff00:1", Record::Member)]);
+    }
+    assert_eq!(scenario.listeners(GROUP), [PORT]);
+    assert_eq!(scenario.listeners(GROUP_V6), [], "its MLD reports omit the group");
+    scenario.report(PORT, &[(GROUP, Record::Leave)]);
+    scenario.advance(5);
+    assert_eq!(scenario.listeners(GROUP), []);
 }
 
 #[test]
@@ -228,8 +244,11 @@ fn restored_memberships_are_kept_and_age_normally() {
     let gone = Listener::Port(Ifindex(99));
     scenario.machine.restore([PORT, NODE, gone].into_iter().map(|listener| (vni(), group, listener)));
     assert_eq!(scenario.listeners(GROUP), [PORT, NODE]);
-    scenario.advance(3 * QUERY_INTERVAL.as_secs());
-    assert_eq!(scenario.listeners(GROUP), [NODE], "the port sent no report");
+    for _ in 0..3 {
+        scenario.report(PORT, &[("239.9.9.9", Record::Member)]);
+        scenario.advance(QUERY_INTERVAL.as_secs());
+    }
+    assert_eq!(scenario.listeners(GROUP), [NODE], "the port's reports omit the group");
 }
 
 #[test]
