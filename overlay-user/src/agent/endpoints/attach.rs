@@ -11,12 +11,12 @@ use crate::{
         server::{ApiError, ApiResult},
         types::EndpointAdd,
     },
-    cluster::{Endpoint, EndpointId, Network},
+    cluster::{Cluster, Endpoint, EndpointId, Network},
     kernel::{
         datapath::Datapath,
         netlink::{
             Host, device_index,
-            veth::{self, Created, HOST_PREFIX, Pair, VethSpec},
+            veth::{self, Created, DefaultRoute, HOST_PREFIX, Pair, Routing, VethSpec},
         },
         netns::{NamespaceFds, OWN},
     },
@@ -79,7 +79,7 @@ impl Endpoints {
                 "endpoint {id} is being bound to a container; choose another"
             )));
         }
-        Ok(self.spec(endpoint, network, mtu, add))
+        Ok(self.spec(cluster, endpoint, network, mtu, add))
     }
 
     /// Ends the reservation, whether or not the devices were created.
@@ -136,10 +136,17 @@ impl Endpoints {
             (state.cluster()?, self.bindings.get(id).filter(|binding| binding.is_host())?);
         let add = EndpointAdd { host: true, ifname: binding.ifname.clone(), ..EndpointAdd::default() };
         let (endpoint, network) = (cluster.endpoints.get(id)?, cluster.networks.get(id.network())?);
-        Some(self.spec(endpoint, network, state.mtu(&network.name)?, &add))
+        Some(self.spec(cluster, endpoint, network, state.mtu(&network.name)?, &add))
     }
 
-    fn spec(&self, endpoint: &Endpoint, network: &Network, mtu: u16, add: &EndpointAdd) -> VethSpec {
+    fn spec(
+        &self,
+        cluster: &Cluster,
+        endpoint: &Endpoint,
+        network: &Network,
+        mtu: u16,
+        add: &EndpointAdd,
+    ) -> VethSpec {
         let id = &endpoint.id();
         // The kernel adds a route for each address's subnet. A host also needs routes to the other subnets.
         let needs_route = |subnet: &&IpNet| {
@@ -158,14 +165,22 @@ impl Endpoints {
             container_name: ifname,
             mac: endpoint.mac,
             ips: endpoint.addresses_with_prefix(network),
-            gateways: if add.no_default_route || add.host || network.gateway_mac().is_none() {
-                Vec::new()
-            } else {
-                network.gateways.clone()
-            },
+            routing: (!add.host).then(|| routing(cluster, network, add)),
             subnets: network.subnets.iter().filter(needs_route).copied().collect(),
             mtu,
             hand_over: add.hand_over,
         }
+    }
+}
+
+/// The routes of a container in a network.
+fn routing(cluster: &Cluster, network: &Network, add: &EndpointAdd) -> Routing {
+    let routed = cluster.routes.iter().filter_map(|route| cluster.networks.get(route.other(&network.name)?));
+    let default_route = if network.egress { DefaultRoute::Egress } else { DefaultRoute::Internal };
+    Routing {
+        gateways: if network.gateway_mac().is_some() { network.gateways.clone() } else { Vec::new() },
+        routed: routed.flat_map(|other| other.subnets.iter().copied()).collect(),
+        default_route: (!add.no_default_route).then_some(default_route),
+        multicast: network.multicast,
     }
 }

@@ -1,20 +1,17 @@
 //! Reads a container's network configuration from inside its namespace, for the runtime plugins.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
-use netlink_packet_route::{
-    RouteNetlinkMessage,
-    address::AddressScope,
-    route::{RouteAddress, RouteAttribute, RouteMessage},
-};
+use netlink_packet_route::address::AddressScope;
 
 use super::{
     Host,
     links::{Link, addresses, link_by_name},
-    socket::{RtnlError, Verb},
+    socket::RtnlError,
+    veth::gateway_routes,
 };
-use crate::{kernel::netns::NamespaceFds, tables::Ifindex};
+use crate::kernel::netns::NamespaceFds;
 
 /// A connection to a container's network namespace.
 #[derive(Debug)]
@@ -26,7 +23,7 @@ pub(crate) struct Interface {
     pub(crate) link: Link,
     /// Its addresses, except the link-local one.
     pub(crate) addresses: Vec<IpNet>,
-    /// Its gateway routes in all tables, as destination and next hop.
+    /// Its gateway routes as destination and next hop, in all tables but the one that our rules select.
     pub(crate) routes: Vec<(IpNet, IpAddr)>,
 }
 
@@ -47,10 +44,15 @@ impl Container {
             .filter(|found| found.ifindex == link.ifindex && found.message.header.scope != AddressScope::Link)
             .filter_map(|found| IpNet::new(found.ip, found.message.header.prefix_len).ok())
             .collect();
-        let replies =
-            self.0.rtnl.request(RouteNetlinkMessage::GetRoute(RouteMessage::default()), Verb::Dump).await?;
-        let routes = replies.iter().filter_map(|reply| route(reply, link.ifindex)).collect();
+        let routes = gateway_routes::routes(&self.0.rtnl).await?.into_iter();
+        let routes = routes.filter(|route| route.device == link.ifindex && !route.is_in_own_table());
+        let routes = routes.filter_map(|route| Some((route.destination, route.gateway?))).collect();
         Ok(Some(Interface { link, addresses, routes }))
+    }
+
+    /// Updates our routing rules after an interface was deleted.
+    pub(crate) async fn sync_rules(&self) -> Result<(), RtnlError> {
+        gateway_routes::sync_rules(&self.0.rtnl).await
     }
 
     /// Deletes a device if it exists.
@@ -58,26 +60,4 @@ impl Container {
         let Some(link) = self.link(name).await? else { return Ok(()) };
         self.0.delete_link(link.ifindex).await
     }
-}
-
-fn route(reply: &RouteNetlinkMessage, device: Ifindex) -> Option<(IpNet, IpAddr)> {
-    let RouteNetlinkMessage::NewRoute(route) = reply else { return None };
-    let (mut destination, mut gateway) = (None, None);
-    for attribute in &route.attributes {
-        if let RouteAttribute::Destination(address) = attribute {
-            destination = ip(address);
-        } else if let RouteAttribute::Gateway(address) = attribute {
-            gateway = ip(address);
-        }
-    }
-    let gateway = gateway.filter(|_| route.attributes.contains(&RouteAttribute::Oif(device.0)))?;
-    let any = if gateway.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    Some((IpNet::new(destination.unwrap_or(any), route.header.destination_prefix_length).ok()?, gateway))
-}
-
-fn ip(address: &RouteAddress) -> Option<IpAddr> {
-    if let RouteAddress::Inet(ip) = address {
-        return Some((*ip).into());
-    }
-    if let RouteAddress::Inet6(ip) = address { Some((*ip).into()) } else { None }
 }

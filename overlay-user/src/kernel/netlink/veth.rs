@@ -3,12 +3,15 @@
 
 mod addresses;
 mod error;
+pub(super) mod gateway_routes;
 pub(super) mod host_end;
 mod interface;
 pub(super) mod pair;
 mod routes;
+mod source_rules;
 
 pub use error::VethError;
+pub use gateway_routes::{DefaultRoute, Routing};
 pub use host_end::host_mac;
 pub use pair::Pair;
 
@@ -27,12 +30,9 @@ use netlink_packet_route::{
     link::{AfSpecInet6, AfSpecUnspec, In6AddrGenMode, LinkAttribute, LinkFlags, LinkMessage},
 };
 use overlay_common::{MacAddr, hash::fnv1a};
-use routes::{add_default_routes, add_subnet_routes};
+use routes::add_subnet_routes;
 use rustix::io::Errno;
-use std::{
-    net::IpAddr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 /// The name prefix of the host ends of our veth pairs.
 pub const HOST_PREFIX: &str = "ov";
@@ -74,8 +74,8 @@ pub struct VethSpec {
     pub mac: MacAddr,
     /// The addresses in the container. The link-local address of the MAC address is added to them.
     pub ips: Vec<IpNet>,
-    /// The network's gateways, for the container's default routes.
-    pub gateways: Vec<IpAddr>,
+    /// The routes of a container; `None` for the host's interface.
+    pub routing: Option<Routing>,
     /// The on-link subnets in which the interface has no address.
     pub subnets: Vec<IpNet>,
     /// The MTU of both ends.
@@ -258,7 +258,15 @@ async fn set_up(
     link_up(container, container_ifindex, false).await.map_err(failed("set the container's interface up"))?;
     add_addresses(container, container_ifindex, spec).await?;
     add_subnet_routes(container, container_ifindex, spec).await?;
-    add_default_routes(container, container_ifindex, spec).await?;
+    if let Some(routing) = &spec.routing {
+        // Now that the link-local address exists without DAD, let the kernel restore it after each down and up.
+        set_addr_gen_mode(container, container_ifindex, In6AddrGenMode::Eui64)
+            .await
+            .map_err(failed("enable the container's link-local address"))?;
+        gateway_routes::add(container, container_ifindex, &spec.ips, routing)
+            .await
+            .map_err(failed("set the container's routes"))?;
+    }
     link_up(&host.rtnl, host_link.ifindex, true).await.map_err(failed("set the host's interface up"))?;
     let started = Instant::now();
     loop {
@@ -282,11 +290,15 @@ async fn set_up(
 }
 
 pub(super) async fn no_link_local(rtnl: &Rtnl, ifindex: Ifindex) -> Result<(), RtnlError> {
+    set_addr_gen_mode(rtnl, ifindex, In6AddrGenMode::None).await
+}
+
+async fn set_addr_gen_mode(rtnl: &Rtnl, ifindex: Ifindex, mode: In6AddrGenMode) -> Result<(), RtnlError> {
     let mut message = LinkMessage::default();
     message.header.index = ifindex.0;
-    message.attributes.push(LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![
-        AfSpecInet6::AddrGenMode(In6AddrGenMode::None),
-    ])]));
+    message
+        .attributes
+        .push(LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(mode)])]));
     match rtnl.request(RouteNetlinkMessage::SetLink(message), Verb::Plain).await {
         // A kernel without IPv6.
         Err(error) if error.errno() == Some(Errno::AFNOSUPPORT) => Ok(()),
@@ -326,7 +338,7 @@ mod tests {
                 container_name: bad.into(),
                 mac: MacAddr::new([2, 0, 0, 0, 0, 1]),
                 ips: Vec::new(),
-                gateways: Vec::new(),
+                routing: None,
                 subnets: Vec::new(),
                 mtu: 1450,
                 hand_over: false,
@@ -344,7 +356,7 @@ mod tests {
             container_name: "eth0".into(),
             mac: MacAddr::new([2, 0, 0, 0, 0, 1]),
             ips: vec!["10.1.0.1/24".parse().expect("a network")],
-            gateways: Vec::new(),
+            routing: None,
             subnets: Vec::new(),
             mtu: 1000,
             hand_over: false,

@@ -1,5 +1,4 @@
-//! The routes of an endpoint: default routes via the gateway for a container, and subnet routes for the host's
-//! interface.
+//! The subnet routes of the host's interface.
 
 use super::{
     super::socket::{Rtnl, RtnlError, Verb},
@@ -11,47 +10,14 @@ use crate::tables::Ifindex;
 use ipnet::IpNet;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
-    route::{
-        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
-        RouteType,
-    },
+    route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType},
 };
 use rustix::io::Errno;
 use std::net::IpAddr;
 
-/// The metric of our default routes. Any other default route wins, whether it exists already or is added later.
-const DEFAULT_ROUTE_METRIC: u32 = 32_768;
 /// The metric of an IPv6 address's prefix route (`IP6_RT_PRIO_ADDRCONF`).
 const IPV6_PREFIX_METRIC: u32 = 256;
 const SUBNET_ROUTE: &str = "set the host's route to the network";
-
-/// Sets a default route for each family that has a gateway and an address.
-pub(super) async fn add_default_routes(
-    rtnl: &Rtnl,
-    ifindex: Ifindex,
-    spec: &VethSpec,
-) -> Result<(), VethError> {
-    for is_ipv4 in [true, false] {
-        let own = || spec.ips.iter().filter(|ip| ip.addr().is_ipv4() == is_ipv4);
-        let in_subnet = own().find_map(|ip| spec.gateways.iter().find(|gateway| ip.contains(*gateway)));
-        let first = || own().next().and(spec.gateways.iter().find(|ip| ip.is_ipv4() == is_ipv4));
-        let Some(gateway) = in_subnet.or_else(first) else { continue };
-        let mut message = message(ifindex, is_ipv4, RouteScope::Universe);
-        if in_subnet.is_none() {
-            // The gateway is in another subnet on the same link.
-            message.header.flags = RouteFlags::Onlink;
-        }
-        message.attributes.extend([
-            RouteAttribute::Gateway(address(*gateway)),
-            RouteAttribute::Priority(DEFAULT_ROUTE_METRIC),
-        ]);
-        match rtnl.request(RouteNetlinkMessage::NewRoute(message), Verb::Create).await {
-            Err(error) if error.errno() == Some(Errno::EXIST) => {}
-            result => _ = result.map_err(failed("set the container's default route"))?,
-        }
-    }
-    Ok(())
-}
 
 /// Adds an on-link route for each of `spec.subnets`.
 pub(super) async fn add_subnet_routes(
@@ -91,9 +57,7 @@ async fn add_subnet_route(
     spec: &VethSpec,
 ) -> Result<bool, RtnlError> {
     let is_ipv4 = matches!(subnet, IpNet::V4(_));
-    let mut message = message(ifindex, is_ipv4, RouteScope::Link);
-    message.header.destination_prefix_length = subnet.prefix_len();
-    message.attributes.push(RouteAttribute::Destination(address(subnet.network())));
+    let mut message = message(ifindex, subnet, RouteScope::Link);
     if !is_ipv4 && !spec.subnets.contains(&subnet) {
         message.attributes.push(RouteAttribute::Priority(IPV6_PREFIX_METRIC));
     }
@@ -107,18 +71,21 @@ async fn add_subnet_route(
     }
 }
 
-fn message(ifindex: Ifindex, is_ipv4: bool, scope: RouteScope) -> RouteMessage {
+pub(super) fn message(ifindex: Ifindex, to: IpNet, scope: RouteScope) -> RouteMessage {
     let mut message = RouteMessage::default();
-    message.header.address_family = if is_ipv4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    message.header.address_family =
+        if to.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    message.header.destination_prefix_length = to.prefix_len();
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     message.header.protocol = RouteProtocol::Static;
     message.header.scope = scope;
     message.header.kind = RouteType::Unicast;
-    message.attributes = vec![RouteAttribute::Oif(ifindex.0)];
+    message.attributes =
+        vec![RouteAttribute::Oif(ifindex.0), RouteAttribute::Destination(address(to.network()))];
     message
 }
 
-fn address(ip: IpAddr) -> RouteAddress {
+pub(super) fn address(ip: IpAddr) -> RouteAddress {
     match ip {
         IpAddr::V4(ip) => RouteAddress::Inet(ip),
         IpAddr::V6(ip) => RouteAddress::Inet6(ip),
