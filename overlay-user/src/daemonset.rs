@@ -27,6 +27,9 @@ pub(crate) enum Step {
         /// Install even if another configuration sorts first, as Multus's does
         #[arg(long)]
         allow_other: bool,
+        /// Have the runtime pass the pod annotation overlay.allow-ips to the plugin
+        #[arg(long)]
+        allow_ips_annotation: bool,
     },
     /// Remove the plugin, its configuration, the Node annotations and all agent state
     #[command(after_help = "Example: overlay kubernetes uninstall")]
@@ -69,8 +72,8 @@ pub(crate) fn run(paths: &Paths, step: &Step) -> Result<String> {
             let server = api_server::record(&node.host_root, &paths.run_dir)?;
             Ok(format!("installed {}\n{server}", plugin.display()))
         }
-        Step::InstallConfig { conf, allow_other } => {
-            conflist::install(&conf.conf_dir, &paths.run_dir, *allow_other)
+        Step::InstallConfig { conf, allow_other, allow_ips_annotation } => {
+            conflist::install(&conf.conf_dir, &paths.run_dir, *allow_other, *allow_ips_annotation)
         }
         Step::Uninstall { node, conf, wait } => remove::run(paths, node, conf, *wait).map(|()| String::new()),
     }

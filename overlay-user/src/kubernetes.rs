@@ -162,7 +162,7 @@ impl Kubernetes {
     }
 
     /// Writes without fsync, which would delay every pod. The devices determine which addresses are in use, so losing
-    /// the file loses only pod names.
+    /// the file loses only pod names and additional source prefixes.
     fn save_pods(&self) {
         let view = self.view();
         let text = serde_json::to_vec(view.pods.saved()).unwrap_or_default();

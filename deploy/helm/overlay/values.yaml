@@ -6,7 +6,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, healthz_port.
+# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, healthz_port, allow_ips_annotation.
+# With allow_ips_annotation (default false), whoever can create a pod can give it additional source addresses.
 kubernetes: {}
 # Keys of [firewall] in overlay.toml: routed_clients (default false), forward_rules (default true).
 firewall: {}

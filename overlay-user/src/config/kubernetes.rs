@@ -28,6 +28,8 @@ pub struct KubernetesSection {
     pub encrypted: bool,
     /// The port of kube-proxy's health check, which is served while kube-proxy is absent; `None` to never serve it.
     pub healthz_port: Option<u16>,
+    /// Whether pods may request additional source prefixes.
+    pub allow_ips_annotation: bool,
 }
 
 impl Default for KubernetesSection {
@@ -39,6 +41,7 @@ impl Default for KubernetesSection {
             mtu: None,
             encrypted: false,
             healthz_port: Some(HEALTHZ_PORT),
+            allow_ips_annotation: false,
         }
     }
 }
@@ -46,7 +49,15 @@ impl Default for KubernetesSection {
 pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentError> {
     let default = KubernetesSection::default();
     let Some(table) = cluster.table("kubernetes")? else { return Ok(default) };
-    table.deny_unknown_keys(&["kubeconfig", "server", "vni", "mtu", "encrypted", "healthz_port"])?;
+    table.deny_unknown_keys(&[
+        "kubeconfig",
+        "server",
+        "vni",
+        "mtu",
+        "encrypted",
+        "healthz_port",
+        "allow_ips_annotation",
+    ])?;
     let vni = |value: Value<'_>| {
         Vni::new(value.integer(1, Vni::ANCHOR - 1)?)
             .map_err(|error| value.error(&format!("{error}; choose another")))
@@ -61,6 +72,7 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
         mtu: table.get("mtu").map(|value| crate::cluster::read_mtu(&value, &[])).transpose()?,
         encrypted: table.get("encrypted").map_or(Ok(false), |value| value.boolean())?,
         healthz_port: table.get("healthz_port").map_or(Ok(default.healthz_port), port)?,
+        allow_ips_annotation: table.get("allow_ips_annotation").map_or(Ok(false), |value| value.boolean())?,
     })
 }
 

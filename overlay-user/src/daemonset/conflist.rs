@@ -14,7 +14,12 @@ pub(super) const NAME: &str = "10-overlay.conflist";
 const EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
 
 /// Writes the configuration; returns the lines to print.
-pub(super) fn install(dir: &Path, run_dir: &Path, allow_other: bool) -> Result<String> {
+pub(super) fn install(
+    dir: &Path,
+    run_dir: &Path,
+    allow_other: bool,
+    pod_annotations: bool,
+) -> Result<String> {
     let path = dir.join(NAME);
     let others = sorted_before(dir).join(", ");
     let warning = if others.is_empty() {
@@ -29,6 +34,10 @@ pub(super) fn install(dir: &Path, run_dir: &Path, allow_other: bool) -> Result<S
             dir.display()
         );
     };
+    let mut capabilities = json!({ "portMappings": true, "bandwidth": true });
+    if pod_annotations {
+        capabilities["io.kubernetes.cri.pod-annotations"] = true.into();
+    }
     // Not 1.1.0, which containerd 1 cannot read.
     let list = json!({
         "cniVersion": "1.0.0",
@@ -37,7 +46,7 @@ pub(super) fn install(dir: &Path, run_dir: &Path, allow_other: bool) -> Result<S
             "type": CNI_NAME,
             "network": NETWORK,
             "runDir": run_dir.to_str().context("--run-dir is not UTF-8; give another directory")?,
-            "capabilities": { "portMappings": true, "bandwidth": true },
+            "capabilities": capabilities,
         }],
     });
     files::replace(&path, format!("{list:#}\n").as_bytes()).with_context(|| {
@@ -64,7 +73,7 @@ mod tests {
     #[test]
     fn preceding_configuration_blocks_only_the_first_install() -> Result<()> {
         let dir = tempfile::tempdir()?;
-        let install = |allow| install(dir.path(), Path::new("/run/overlay"), allow);
+        let install = |allow| install(dir.path(), Path::new("/run/overlay"), allow, false);
         for name in ["10-flannel.conflist", "05-old.conf.bak", "87-podman.conflist"] {
             fs::write(dir.path().join(name), "{}")?;
         }
@@ -75,6 +84,16 @@ mod tests {
         assert!(install(false)?.starts_with("warning"));
         fs::remove_file(dir.path().join("10-flannel.conflist"))?;
         assert!(install(false)?.starts_with("installed"));
+        Ok(())
+    }
+
+    #[test]
+    fn pod_annotations_are_requested_only_if_enabled() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        for is_enabled in [false, true] {
+            install(dir.path(), Path::new("/run/overlay"), false, is_enabled)?;
+            assert_eq!(fs::read_to_string(dir.path().join(NAME))?.contains("pod-annotations"), is_enabled);
+        }
         Ok(())
     }
 }

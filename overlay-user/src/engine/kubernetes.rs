@@ -114,6 +114,9 @@ impl LocalAllocator for KubernetesEngine {
         self.0.add_endpoint(requested).map_err(|error| match error {
             PodError::NoPodCidr(reason) => ApiError::unavailable(reason),
             PodError::Full(_) | PodError::NotFree(_) => ApiError::conflict(error.to_string()),
+            PodError::AllowedIpsDisabled | PodError::TooManyAllowedIps => {
+                ApiError::invalid(error.to_string())
+            }
         })
     }
 }

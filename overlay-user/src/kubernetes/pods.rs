@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NETWORK;
 use crate::{
-    cluster::{Endpoint, EndpointChanges, EndpointId, EndpointRequest, PodCidr},
+    cluster::{Endpoint, EndpointChanges, EndpointId, EndpointRequest, MAX_IPS, PodCidr},
     util::words::list,
 };
 
@@ -28,6 +28,16 @@ pub enum PodError {
         "the requested address is taken, or is not a pod address in this node's podCIDR {0}; omit it to get a free one"
     )]
     NotFree(String),
+    /// The pod requests additional source prefixes, which the administrator has not enabled.
+    #[error(
+        "pods may not use additional addresses in this cluster; remove the request, or set cluster.kubernetes.allow_ips_annotation"
+    )]
+    AllowedIpsDisabled,
+    /// The pod requests too many additional source prefixes.
+    #[error(
+        "a pod has at most {MAX_IPS} addresses and allowed prefixes together; use fewer, shorter prefixes"
+    )]
+    TooManyAllowedIps,
 }
 
 /// The content of `PODS_FILE`.
@@ -37,6 +47,9 @@ pub(super) struct SavedPods {
     last: u16,
     /// Pod names by number.
     pods: BTreeMap<u16, Option<String>>,
+    /// The additional source prefixes of the pods that have any, by number.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    allowed_ips: BTreeMap<u16, Vec<IpNet>>,
     /// The pod CIDR that the numbers refer to.
     #[serde(default)]
     pub(super) cidr: Vec<IpNet>,
@@ -68,6 +81,11 @@ impl Pods {
         &self.kept
     }
 
+    /// Revokes the additional source prefixes of all pods.
+    pub(super) fn clear_allowed_ips(&mut self) {
+        self.kept.allowed_ips.clear();
+    }
+
     pub(super) fn stranded(&self) -> &BTreeMap<EndpointId, Option<String>> {
         &self.kept.stranded
     }
@@ -87,6 +105,7 @@ impl Pods {
             let attached = cidr.pods().filter(|number| is_adopted(&id_of(cidr, *number)));
             self.kept.pods = attached.map(|number| (number, names.remove(&number).flatten())).collect();
         }
+        self.kept.allowed_ips.retain(|number, _| self.kept.pods.contains_key(number));
         self.kept.cidr = cidr.subnets().to_vec();
         self.block = Some(cidr.clone());
     }
@@ -109,6 +128,12 @@ impl Pods {
             };
             return Err(error(list(cidr.subnets())));
         };
+        if cidr.ips(number).len() + request.allowed_ips.len() > MAX_IPS {
+            return Err(PodError::TooManyAllowedIps);
+        }
+        if !request.allowed_ips.is_empty() {
+            self.kept.allowed_ips.insert(number, request.allowed_ips.clone());
+        }
         self.kept.last = number;
         self.kept.pods.insert(number, request.name.clone());
         self.changes.insert(id_of(cidr, number), Some(self.endpoint(cidr, number)));
@@ -120,6 +145,7 @@ impl Pods {
         let Some(cidr) = &self.block else { return };
         if let Some(number) = self.kept.pods.keys().copied().find(|number| cidr.mac(*number) == id.mac()) {
             self.kept.pods.remove(&number);
+            self.kept.allowed_ips.remove(&number);
             self.changes.insert(id.clone(), None);
         }
     }
@@ -140,6 +166,7 @@ impl Pods {
             ips: cidr.ips(number),
             mac: cidr.mac(number),
             name: self.kept.pods.get(&number).cloned().flatten(),
+            allowed_ips: self.kept.allowed_ips.get(&number).cloned().unwrap_or_default(),
             ..Endpoint::default()
         }
     }

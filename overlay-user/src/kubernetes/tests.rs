@@ -263,3 +263,27 @@ fn network_policy_produces_a_note() {
     put::<PolicyObject>(&mut view, policy);
     assert!(view.note().expect("a note").message.ends_with("shop/deny"));
 }
+
+#[test]
+fn pods_have_allowed_ips_only_while_the_administrator_enables_them() {
+    let allowed_ips: Vec<IpNet> = vec!["192.168.0.0/16".parse().expect("a prefix")];
+    let request = EndpointRequest { allowed_ips: allowed_ips.clone(), ..EndpointRequest::default() };
+    let mut disabled = view();
+    assert_eq!(disabled.add_endpoint(&request), Err(PodError::AllowedIpsDisabled));
+    let start = |allow_ips_annotation, pods| {
+        let settings = KubernetesSection { allow_ips_annotation, ..KubernetesSection::default() };
+        let mut view = View::new("n1", &settings, disabled.own.clone(), pods);
+        view.objects = listed(no_pods(), &["10.244.1.0/29"]).objects;
+        view
+    };
+    let mut enabled = start(true, no_pods());
+    let too_many = EndpointRequest { allowed_ips: allowed_ips.repeat(8), ..EndpointRequest::default() };
+    assert_eq!(enabled.add_endpoint(&too_many), Err(PodError::TooManyAllowedIps));
+    let id = enabled.add_endpoint(&request).expect("an address");
+    for (is_enabled, expected) in [(true, allowed_ips), (false, Vec::new())] {
+        let saved =
+            serde_json::to_value(enabled.pods.saved()).and_then(serde_json::from_value).expect("a file");
+        let mut restarted = start(is_enabled, Pods::new("n1", saved, |_| true));
+        assert_eq!(expect_cluster(&mut restarted).endpoints[&id].allowed_ips, expected);
+    }
+}

@@ -39,7 +39,10 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new(name: &str, settings: &KubernetesSection, own: Announcement, pods: Pods) -> Self {
+    pub(super) fn new(name: &str, settings: &KubernetesSection, own: Announcement, mut pods: Pods) -> Self {
+        if !settings.allow_ips_annotation {
+            pods.clear_allowed_ips();
+        }
         Self {
             name: name.to_owned(),
             settings: settings.clone(),
@@ -91,6 +94,9 @@ impl View {
         let cidr = self.cidr().map_err(PodError::NoPodCidr)?;
         if request.host {
             Ok(EndpointId::new(NETWORK, cidr.host_mac()))
+        } else if !(request.allowed_ips.is_empty() || self.settings.allow_ips_annotation) {
+            // Also for CNI arguments, which a meta plugin such as Multus takes from the pod's annotations.
+            Err(PodError::AllowedIpsDisabled)
         } else {
             self.pods.add(&cidr, request)
         }

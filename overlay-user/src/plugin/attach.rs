@@ -33,6 +33,7 @@ pub(super) struct Request {
     /// The container's display name.
     pub(super) name: String,
     pub(super) ips: Vec<String>,
+    pub(super) allowed_ips: Vec<String>,
     pub(super) mac: Option<String>,
     pub(super) ports: Vec<PortPublish>,
     pub(super) ingress: Option<Limit>,
@@ -114,6 +115,7 @@ impl Request {
             network: self.network.clone(),
             ifname: self.attachment.ifname.clone(),
             ips: self.ips.clone(),
+            allowed_ips: self.allowed_ips.clone(),
             mac: self.mac.clone(),
             name: Some(endpoint_name(&self.name)),
             netns: self.netns.clone(),
@@ -169,6 +171,9 @@ impl Request {
             if let Err(error) = container.delete(device).await {
                 eprintln!("cannot delete {device} in the container: {error}");
             }
+        }
+        if let Err(error) = container.sync_rules().await {
+            eprintln!("cannot update the container's routing rules: {error}");
         }
     }
 }

@@ -104,6 +104,7 @@ async fn delete(agent: &Agent, attachment: &Attachment, netns: Option<&str>) -> 
     // If the namespace is gone, so are its devices.
     if let Some(Ok(container)) = netns.map(enter) {
         container.delete(&ifb_name(attachment)).await?;
+        container.sync_rules().await?;
     }
     Ok(())
 }

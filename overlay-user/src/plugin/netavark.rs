@@ -64,7 +64,7 @@ pub(super) fn run(args: &[OsString]) -> Option<ExitCode> {
         _ if io::stdin().is_terminal() => return None,
         ["create"] => block_on(create()).map(Some),
         ["setup", netns] => block_on(setup(netns)).map(Some),
-        ["teardown", _] => block_on(teardown()).map(|()| None),
+        ["teardown", netns] => block_on(teardown(netns)).map(|()| None),
         _ => return None,
     };
     Some(finish(outcome.map_err(|error| json!({ "error": error.message }))))
@@ -93,9 +93,14 @@ async fn setup(netns: &str) -> Result<Value> {
     }))
 }
 
-async fn teardown() -> Result<()> {
+async fn teardown(netns: &str) -> Result<()> {
     let exec: Exec = decode(&read_input()?)?;
-    exec.network.agent().detach(&exec.attachment()).await
+    exec.network.agent().detach(&exec.attachment()).await?;
+    // If the namespace is gone, so are its rules.
+    if let Ok(container) = enter(netns) {
+        container.sync_rules().await?;
+    }
+    Ok(())
 }
 
 impl Exec {
@@ -122,6 +127,7 @@ impl Exec {
             netns: netns.to_owned(),
             name: self.container_name.clone(),
             ips: self.network_options.static_ips.clone(),
+            allowed_ips: Vec::new(),
             mac: self.network_options.static_mac.clone(),
             // podman passes a container's ports to each of its networks.
             ports: if self.network.internal { Vec::new() } else { ports },

@@ -51,7 +51,7 @@ spec:
             - {name: host-var-lib, mountPath: /host/var/lib, readOnly: true}
         # Last, because the runtime calls the plugin as soon as this file exists.
         - name: install-config
-          args: [kubernetes, install-config{{ if .Values.cni.allowOther }}, --allow-other{{ end }}]
+          args: [kubernetes, install-config{{ if .Values.cni.allowOther }}, --allow-other{{ end }}{{ if (.Values.kubernetes | default dict).allow_ips_annotation }}, --allow-ips-annotation{{ end }}]
           {{- include "overlay.container" . | nindent 10 }}
               add: [DAC_OVERRIDE]
           volumeMounts:

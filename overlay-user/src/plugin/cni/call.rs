@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     api::types::Attachment,
+    cluster::parse_allowed_ip,
     kernel::netlink::veth,
     plugin::{
         Code, Result,
@@ -20,6 +21,8 @@ use crate::{
 };
 
 const VALID_ATTACHMENTS: &str = "cni.dev/valid-attachments";
+/// The pod annotation with additional source prefixes, separated by commas.
+const ALLOW_IPS_ANNOTATION: &str = "overlay.allow-ips";
 
 /// An operation that takes a network configuration.
 #[derive(Clone, Copy, Debug)]
@@ -143,7 +146,7 @@ fn request(environment: &Environment<'_>, config: &Config) -> Result<Request> {
         (None, Some(name)) => name,
         (_, None) => container.clone(),
     };
-    let Capabilities { port_mappings, bandwidth, ips, mac } =
+    let Capabilities { port_mappings, bandwidth, ips, mac, pod_annotations } =
         config.get("runtimeConfig")?.flatten().unwrap_or_default();
     // Host port 0 means that the container only exposes the port.
     let mapped = port_mappings.iter().filter(|port| port.host_port != 0);
@@ -153,6 +156,7 @@ fn request(environment: &Environment<'_>, config: &Config) -> Result<Request> {
         netns,
         name,
         ips: if ips.is_empty() { ips_from_args(environment, config)? } else { ips },
+        allowed_ips: allowed_ips(environment, config, pod_annotations.get(ALLOW_IPS_ANNOTATION))?,
         mac: mac.or(environment.argument("MAC")?),
         ports: mapped
             .map(|port| host_port(&port.protocol, &port.host_ip, port.host_port, port.container_port))
@@ -169,6 +173,33 @@ fn ips_from_args(environment: &Environment<'_>, config: &Config) -> Result<Vec<S
             .map_err(|error| Code::Decode.error(format!("args.cni.ips is malformed: {error}; correct it")));
     }
     Ok(environment.argument("IP")?.iter().flat_map(|ips| ips.split(',')).map(str::to_owned).collect())
+}
+
+/// The additional source prefixes: `args.cni.allowIPs`, `ALLOW_IPS` in `CNI_ARGS`, and the pod's annotation.
+fn allowed_ips(
+    environment: &Environment<'_>,
+    config: &Config,
+    annotation: Option<&String>,
+) -> Result<Vec<String>> {
+    let args = config.get::<Value>("args")?.unwrap_or_default();
+    let listed =
+        args.pointer("/cni/allowIPs").map(Vec::<String>::deserialize).transpose().map_err(|error| {
+            Code::Decode
+                .error(format!("args.cni.allowIPs is malformed: {error}; write it like [\"10.9.0.0/24\"]"))
+        })?;
+    let mut prefixes = Vec::new();
+    for (origin, code, text) in [
+        ("args.cni.allowIPs", Code::Config, listed.map(|listed| listed.join(","))),
+        ("CNI_ARGS: ALLOW_IPS", Code::Environment, environment.argument("ALLOW_IPS")?),
+        (ALLOW_IPS_ANNOTATION, Code::Config, annotation.cloned()),
+    ] {
+        for item in text.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty()) {
+            let prefix =
+                parse_allowed_ip(item).map_err(|message| code.error(format!("{origin}: {message}")))?;
+            prefixes.push(prefix.to_string());
+        }
+    }
+    Ok(prefixes)
 }
 
 fn valid_attachments(config: &Config) -> Result<Vec<Attachment>> {

@@ -1,6 +1,6 @@
 //! The network configuration on standard input (specification, section 1; CONVENTIONS.md for `runtimeConfig`).
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -42,6 +42,9 @@ pub(super) struct Capabilities {
     #[serde(deserialize_with = "or_empty")]
     pub(super) ips: Vec<String>,
     pub(super) mac: Option<String>,
+    /// Passed only if the configuration declares this capability.
+    #[serde(rename = "io.kubernetes.cri.pod-annotations", deserialize_with = "or_empty")]
+    pub(super) pod_annotations: BTreeMap<String, String>,
 }
 
 /// containerd capitalises these keys and those of `Bandwidth`; plugins in Go ignore case.
