@@ -1,5 +1,6 @@
 //! The CNI and netavark plugins against their specifications and under real runtimes; metrics and probes.
 
+mod addresses;
 mod agent_down;
 mod bad_input;
 mod call;

@@ -3,6 +3,7 @@
 //! Run by `cargo xtask test netns`, as root, one test at a time.
 
 mod access;
+mod allowed_ips;
 mod anchor;
 mod clsact;
 mod connections;
@@ -18,6 +19,7 @@ mod gateway;
 mod gso;
 mod headroom;
 mod host;
+mod interface;
 mod jumbo;
 mod lifecycle;
 mod limits;
@@ -40,6 +42,7 @@ mod refused_edits;
 mod restart;
 mod rogue;
 mod service;
+mod several_networks;
 mod source;
 mod spoofing;
 mod start;

@@ -19,11 +19,11 @@ use rustix::process::{Pid, Signal, kill_process};
 const THREE: [&str; 3] = ["a", "b", "c"];
 
 /// A process that is stopped on drop.
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
     /// Stops the process gracefully.
-    fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         if let Ok(None) = self.0.try_wait() {
             kill_process(Pid::from_child(&self.0), Signal::TERM).expect("it runs");
             self.0.wait().expect("exited");

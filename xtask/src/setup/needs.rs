@@ -48,6 +48,8 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Lab, "iputils-ping", &["ping"]),
     (Group::Lab, "util-linux", &["nsenter", "chrt", "setpriv", "unshare"]),
     (Group::Protocols, "avahi-daemon", &["avahi-daemon"]),
+    (Group::Protocols, "busybox-static", &["busybox"]),
+    (Group::Protocols, "dnsmasq-base", &["dnsmasq"]),
     (Group::Traffic, "ethtool", &["ethtool"]),
     (Group::Protocols, "iperf", &["iperf"]),
     (Group::Traffic, "iptables", &["iptables"]),

@@ -1,0 +1,84 @@
+//! What applications expect of a container's interface: DHCP, a link-local address and a multicast route.
+
+use std::{
+    net::{Ipv4Addr, UdpSocket},
+    process::Stdio,
+};
+
+use overlay_common::MacAddr;
+use overlay_lab::Lab;
+use overlay_tests::{
+    groups::{PORT, received},
+    support::{BLUE, addresses, container, hosts, mac, start, wait_for},
+};
+
+use crate::{
+    allowed_ips::{TIMEOUT, assert_reaches},
+    multicast_programs::Running,
+};
+
+/// Containers `a` and `b` on two hosts, with these endpoint options, in a network with multicast and no gateway.
+fn lab(name: &str, options: [&str; 2]) -> Lab {
+    let mut lab = hosts(name, 2);
+    lab.cluster.networks[0].multicast = true;
+    for (host, name, number) in [(0, "a", 1), (1, "b", 2)] {
+        lab.declare_container(host, BLUE, name, &addresses(number)).expect("declared");
+        lab.cluster.endpoints[host].options.push_str(options[host]);
+    }
+    start(&mut lab);
+    lab
+}
+
+#[test]
+fn udhcpc_gets_a_lease_from_dnsmasq_on_another_host() {
+    const LEASED: &str = "10.1.0.50";
+    let lab = lab("dhcp", ["allow_dhcp_server = true\n", &format!("allowed_ips = [\"{LEASED}\"]\n")]);
+    let (server, client) = (&container(&lab, "a").netns, &container(&lab, "b").netns);
+    let mut dnsmasq = server.command("dnsmasq");
+    dnsmasq.args(["--no-daemon", "--conf-file=/dev/null", "--port=0", "--no-ping", "--leasefile-ro"]);
+    dnsmasq.args(["--interface=eth0", &format!("--dhcp-range={LEASED},{LEASED}")]);
+    let _dnsmasq = Running(dnsmasq.stderr(Stdio::null()).spawn().expect("started"));
+    let mut udhcpc = client.command("busybox");
+    udhcpc.args(["udhcpc", "-i", "eth0", "-f", "-n", "-q", "-t", "30", "-T", "1", "-s", "/bin/true"]);
+    let output = udhcpc.output().expect("ran");
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && log.contains(&format!("lease of {LEASED} obtained")), "{log}");
+    client.ip(&format!("address add {LEASED}/24 dev eth0")).expect("added");
+    assert_reaches(server, LEASED);
+}
+
+#[test]
+fn link_local_address_returns_after_down_and_up() {
+    let lab = lab("downup", ["", ""]);
+    let (a, b) = (&container(&lab, "a").netns, &container(&lab, "b").netns);
+    let link_local = MacAddr::new(mac(1)).link_local().to_string();
+    let usable = || a.ip("-6 -o address show eth0 scope link -tentative").expect("listed");
+    assert!(usable().lines().count() == 1 && usable().contains(&link_local), "{}", usable());
+    a.ip("link set eth0 down").expect("down");
+    assert_eq!(usable(), "");
+    a.ip("link set eth0 up").expect("up");
+    wait_for("the link-local address", TIMEOUT, || usable().contains(&link_local));
+    b.run(&["ping", "-c1", "-w10", &format!("{link_local}%eth0")]).expect("a reply");
+}
+
+#[test]
+fn multicast_needs_neither_a_gateway_nor_an_interface_name() {
+    const GROUP: Ipv4Addr = Ipv4Addr::new(239, 7, 7, 7);
+    let lab = lab("mcroute", ["", ""]);
+    let (a, b) = (&container(&lab, "a").netns, &container(&lab, "b").netns);
+    let [sender, listener] = [a, b].map(|netns| {
+        netns.enter(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT))).expect("entered").expect("bound")
+    });
+    listener.join_multicast_v4(&GROUP, &Ipv4Addr::UNSPECIFIED).expect("joined");
+    listener.set_nonblocking(true).expect("set");
+    wait_for("a datagram", TIMEOUT, || {
+        sender.send_to(b"hello", (GROUP, PORT)).expect("sent");
+        !received(&listener).is_empty()
+    });
+    // Any route of the container's own is preferred, even a default route.
+    a.ip("link add own0 up type veth peer own1").expect("added");
+    a.ip("link set own1 up").expect("up");
+    a.ip("route add default dev own0 metric 99999").expect("added");
+    let route = a.ip(&format!("route get {GROUP}")).expect("a route");
+    assert!(route.contains("dev own0"), "{route}");
+}
