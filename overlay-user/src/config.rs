@@ -271,7 +271,7 @@ fn read_cluster(root: &Table<'_>) -> Result<ClusterSection, DocumentError> {
 fn read_engine(value: &Value<'_>) -> Result<Engine, DocumentError> {
     let name = value.string()?;
     let engines = [Engine::File, Engine::Gossip, Engine::Kubernetes];
-    if let Some(engine) = engines.into_iter().find(|engine| engine.name() == name) {
+    if let Some(engine) = engines.into_iter().find(|engine| engine.name().eq_ignore_ascii_case(name)) {
         Ok(engine)
     } else if RESERVED_ENGINES.contains(&name) {
         Err(value.error(&format!(

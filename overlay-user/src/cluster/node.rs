@@ -88,12 +88,13 @@ fn read_key(value: &Value<'_>) -> Result<PublicKey, DocumentError> {
 }
 
 fn kind(value: &Value<'_>) -> Result<NodeKind, DocumentError> {
-    match value.string()? {
+    let word = value.string()?;
+    match word.to_ascii_lowercase().as_str() {
         "agent" => Ok(NodeKind::Agent),
         "external" => Ok(NodeKind::External),
-        other => {
-            let remedy = suggestion(other, ["agent", "external"], "kinds");
-            Err(value.error(&format!("unknown kind {}; {remedy}", quoted(other))))
+        _ => {
+            let remedy = suggestion(word, ["agent", "external"], "kinds");
+            Err(value.error(&format!("unknown kind {}; {remedy}", quoted(word))))
         }
     }
 }

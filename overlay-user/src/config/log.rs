@@ -38,7 +38,7 @@ pub(super) fn read(root: &Table<'_>) -> Result<LogSection, DocumentError> {
     log.deny_unknown_keys(&["format"])?;
     let Some(value) = log.get("format") else { return Ok(LogSection::default()) };
     let name = value.string()?;
-    match LogFormat::ALL.into_iter().find(|format| format.name() == name) {
+    match LogFormat::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name)) {
         Some(format) => Ok(LogSection { format }),
         None => {
             let remedy = suggestion(name, LogFormat::ALL.map(LogFormat::name), "formats");

@@ -146,10 +146,12 @@ fn one_of<T: Copy>(
     all: &str,
 ) -> Result<T, DocumentError> {
     let word = value.string()?;
-    known.iter().find(|(name, _)| *name == word).map(|(_, choice)| *choice).ok_or_else(|| {
-        let remedy = suggestion(word, known.map(|(name, _)| name), all);
-        value.error(&format!("unknown {what} {}; {remedy}", quoted(word)))
-    })
+    known.iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, choice)| *choice).ok_or_else(
+        || {
+            let remedy = suggestion(word, known.map(|(name, _)| name), all);
+            value.error(&format!("unknown {what} {}; {remedy}", quoted(word)))
+        },
+    )
 }
 
 /// Reads a device name, which the kernel limits to 15 bytes without `/`, `:` or whitespace.

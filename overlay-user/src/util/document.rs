@@ -214,9 +214,12 @@ impl<'d> Value<'d> {
     }
 }
 
-/// Finds a character that only looks like TOML syntax on the line of a syntax error. Returns its offset and a message.
+/// Finds what an editor or a web page put on the line of a syntax error. Returns its offset and a message.
 fn lookalike(text: &str, error: usize) -> Option<(usize, String)> {
     let start = text.get(..error)?.rfind('\n').map_or(0, |end| end + 1);
+    if text[start..].starts_with("```") {
+        return Some((start, "a Markdown code fence is not TOML; delete the lines with ```".to_owned()));
+    }
     let (mut quote, mut chars) = (None, text[start..].char_indices().peekable());
     while let Some((offset, character)) = chars.next() {
         let (name, remedy) = match character {
@@ -304,6 +307,7 @@ mod tests {
             ("a = \"x\"\u{a0}\n", "1:8: a no-break space"),
             ("\u{a0}\u{a0}a = 1", "1:1: a no-break space"),
             ("a = \u{201c}x\u{201d}", "1:5: a typographic quote"),
+            ("```toml\na = 1\n```\n", "1:1: a Markdown code fence"),
             ("[t]\u{200b}\n", "1:4: an invisible character"),
             ("# x\ra = 1\r", "1:4: a carriage return"),
             ("a = [\"\u{a0}\" 1] # \u{a0}", "this is not TOML"),

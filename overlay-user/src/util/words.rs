@@ -21,9 +21,10 @@ pub(crate) fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a s
     if length > MAX_QUOTE_LEN {
         return None;
     }
+    let word = word.to_lowercase();
     candidates
         .into_iter()
-        .map(|candidate| (strsim::osa_distance(word, candidate), candidate))
+        .map(|candidate| (strsim::osa_distance(&word, &candidate.to_lowercase()), candidate))
         .filter(|(distance, _)| *distance <= (length / 3).max(1))
         .min()
         .map(|(_, candidate)| candidate)
@@ -69,6 +70,7 @@ mod tests {
         let known = ["blue", "green", "subnets"];
         assert_eq!(nearest("bleu", known), Some("blue"));
         assert_eq!(nearest("subnet", known), Some("subnets"));
+        assert_eq!(nearest("SUBNETS", known), Some("subnets"));
         assert_eq!(nearest("purple", known), None);
         assert_eq!(nearest(&"b".repeat(100_000), known), None);
     }

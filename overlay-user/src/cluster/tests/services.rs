@@ -13,6 +13,13 @@ fn valid(lines: &str) -> Service {
 }
 
 #[test]
+fn a_port_may_be_a_number_and_its_protocol_upper_case() {
+    let ports = |list: &str| valid(&format!("vip = \"10.1.0.100\"\nports = {list}")).ports;
+    assert_eq!(ports("[80, \"53/UDP\"]"), ports("[\"80\", \"53/udp\"]"));
+    assert!(service("vip = \"10.1.0.100\"\nports = [0]").contains("0 is outside 1..65535"));
+}
+
+#[test]
 fn service_parses() {
     let www = valid(
         "vip = [\"10.1.0.100\", \"fd00:1::100\"]\nports = [\"80:8080\", \"53/udp\"]\nendpoints = [\"web\"]\nlabel = \"www\"",
