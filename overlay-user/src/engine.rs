@@ -180,6 +180,14 @@ pub(crate) trait Engine: Send + Sync {
         false
     }
 
+    /// Announces whether the interface of a local endpoint is up.
+    async fn announce_carrier(&self, _id: &EndpointId, _has_carrier: bool) {}
+
+    /// Whether a node has announced that the interface of its endpoint is down.
+    async fn lacks_carrier(&self, _node: &str, _id: &EndpointId) -> bool {
+        false
+    }
+
     /// Deletes an endpoint that was created for a container which is now gone.
     async fn release_endpoint(&self, _id: &EndpointId) {}
 

@@ -289,7 +289,7 @@ impl Control for Handle {
     }
 
     async fn ping(&self, to: String) -> ApiResult<Ping> {
-        let ((node, vtep), probes) = {
+        let ((node, vtep, endpoint), probes) = {
             let agent = self.agent.lock().await;
             (underlay::ping_target(&to, &agent.state)?, agent.underlay.probes().clone())
         };
@@ -299,7 +299,12 @@ impl Control for Handle {
             let agent = self.agent.lock().await;
             problem = Some(agent.underlay.blocked_problem(&[(vtep, &node)], &*agent.engine).await.into());
         }
-        Ok(Ping { node, vtep: vtep.to_string(), rtt_us, mtu: probes.status(vtep).mtu, problem })
+        let endpoint_down = match &endpoint {
+            Some(id) => self.engine().await.lacks_carrier(&node, id).await,
+            None => false,
+        };
+        let (endpoint, mtu) = (endpoint.map(|id| id.to_string()), probes.status(vtep).mtu);
+        Ok(Ping { node, vtep: vtep.to_string(), rtt_us, mtu, problem, endpoint, endpoint_down })
     }
 
     async fn events(&self) -> ApiResult<Vec<Change>> {

@@ -170,6 +170,7 @@ impl Agent {
         self.endpoints.retry_save();
         self.endpoints.check_saved(&mut self.health);
         self.sync_mtus().await;
+        self.announce_carriers().await;
         self.sync_node_name().await;
         self.check_paths().await;
         self.underlay.check_routes(&self.state, &mut self.health);

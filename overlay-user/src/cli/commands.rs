@@ -56,7 +56,11 @@ pub(super) fn ipam_check(paths: &Paths, output: Output) -> anyhow::Result<(Strin
 pub(super) fn ping(paths: &Paths, args: &args::Ping) -> anyhow::Result<(String, ExitCode)> {
     let path = format!("/v1/ping/{}", segment(&args.to));
     let ping: types::Ping = block_on(async { Ok(client(paths).get(&path).await?) })?;
-    let code = if ping.rtt_us.is_some() { ExitCode::SUCCESS } else { ExitCode::from(super::FAILED) };
+    let code = if ping.rtt_us.is_some() && !ping.endpoint_down {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(super::FAILED)
+    };
     Ok((output::render(args.output, &ping, output::ping)?, code))
 }
 

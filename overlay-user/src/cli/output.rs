@@ -155,6 +155,10 @@ pub(super) fn nodes(nodes: &[NodeInfo]) -> String {
 pub(super) fn ping(ping: &Ping) -> String {
     let node = format!("{} ({})", sanitize(&ping.node), ping.vtep);
     match (ping.rtt_us, &ping.problem) {
+        (Some(_), _) if ping.endpoint_down => format!(
+            "{node} replies, but the interface of endpoint {} is down\n  fix: in its container, run: ip link set INTERFACE up\n",
+            text(ping.endpoint.as_ref())
+        ),
         (Some(rtt), _) => {
             let path_mtu = ping.mtu.map(|mtu| format!("; path MTU {mtu}"));
             format!("reply from {node} in {}{}\n", milliseconds(rtt), path_mtu.unwrap_or_default())

@@ -36,7 +36,8 @@ use crate::{
     paths::Paths,
     problem::{Problem, ProblemCode},
     tables::event::Event,
-    wireguard::NodeKey,
+    util::files,
+    wireguard::{NodeKey, PrivateKeyError, PrivateKeys},
 };
 
 const CAPABILITIES: Capabilities =
@@ -57,11 +58,12 @@ impl Launcher for GossipLauncher {
     /// Loads the keyring, so that a node without keys installs nothing.
     fn prepare(&mut self, paths: &Paths, config: &Config) -> anyhow::Result<()> {
         if !config.cluster.gossip.insecure {
-            let path = bootstrap::ring_path(&paths.state_dir);
-            if !path.exists() {
-                return Err(BootstrapError::None.into());
-            }
-            self.ring = Some(SharedRing::open(&path)?);
+            self.ring = Some(bootstrap::open_ring(&paths.state_dir)?);
+        }
+        // A node announces its own WireGuard key, so a new one works as well.
+        if let Err(PrivateKeyError::Invalid(path)) = PrivateKeys::open(&paths.state_dir) {
+            let aside = files::set_aside(&path)?;
+            tracing::warn!(file = %aside.display(), "the WireGuard key is corrupt and was set aside");
         }
         Ok(())
     }
@@ -199,6 +201,14 @@ impl Engine for GossipEngine {
 
     async fn publishes(&self, id: &EndpointId) -> bool {
         self.gossip.owns(id).await
+    }
+
+    async fn announce_carrier(&self, id: &EndpointId, has_carrier: bool) {
+        self.gossip.set_carrier(id, has_carrier).await;
+    }
+
+    async fn lacks_carrier(&self, node: &str, id: &EndpointId) -> bool {
+        self.gossip.lacks_carrier(node, id).await
     }
 
     async fn release_endpoint(&self, id: &EndpointId) {

@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    gossip::transport::{JoinToken, Key, KeyRing, RingError, TokenError},
+    gossip::transport::{JoinToken, Key, KeyRing, RingError, SharedRing, TokenError},
     util::state_file::{self, Loaded},
 };
 
@@ -51,6 +51,15 @@ pub enum BootstrapError {
         "this host belongs to no cluster; create one with `overlay cluster init`, or join one with `overlay agent --join TOKEN`"
     )]
     None,
+    /// The host has joined a cluster, but its key ring is gone.
+    #[error(
+        "{} is missing, so this host has no key for its cluster; start the agent with --join TOKEN (`overlay cluster token` on another node prints it), or run `overlay cluster init` if this is the only node",
+        path.display()
+    )]
+    LostRing {
+        /// The ring.
+        path: PathBuf,
+    },
     /// The ring cannot be used.
     #[error(transparent)]
     Ring(#[from] RingError),
@@ -104,6 +113,17 @@ pub fn ring_path(state_dir: &Path) -> PathBuf {
     state_dir.join(RING)
 }
 
+/// Opens the key ring for an agent, restoring it if it is missing or corrupt.
+pub fn open_ring(state_dir: &Path) -> Result<SharedRing, BootstrapError> {
+    let path = ring_path(state_dir);
+    KeyRing::restore(&path);
+    match (path.exists(), state_dir.join(SEEDS).exists()) {
+        (true, _) => Ok(SharedRing::open(&path)?),
+        (false, true) => Err(BootstrapError::LostRing { path }),
+        (false, false) => Err(BootstrapError::None),
+    }
+}
+
 /// Creates a cluster: a key ring with a new key, and this host as the seed.
 pub fn init(state_dir: &Path, seed: SocketAddr) -> Result<JoinToken, BootstrapError> {
     let path = ring_path(state_dir);
@@ -139,6 +159,7 @@ fn store_token(state_dir: &Path, token: &JoinToken, seeds_are_local: bool) -> Re
     let path = ring_path(state_dir);
     let mut seeds = Seeds::default();
     if path.exists() {
+        KeyRing::restore(&path);
         let ring = KeyRing::open(&path)?;
         if ring.key(token.key().id()) != Some(token.key()) {
             return Err(BootstrapError::OtherCluster { path });
@@ -312,6 +333,21 @@ mod tests {
         assert!(message.contains("join.json is empty or corrupt") && message.contains("--join"), "{message}");
         accept(dir.path(), &created).expect("joined again");
         assert_eq!(seeds(dir.path()).expect("restored"), [own]);
+    }
+
+    #[test]
+    fn a_lost_ring_is_restored_but_not_into_another_cluster() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, own) = (ring_path(dir.path()), seed("10.88.0.1:7950"));
+        let key = || open_ring(dir.path()).map(|ring| ring.in_use().expect("a key").id());
+        init(dir.path(), own).expect("created");
+        let first = key().expect("opened");
+        fs::remove_file(&path).expect("it is there");
+        assert_eq!(key().expect("restored"), first);
+        fs::remove_file(&path).expect("it is there");
+        init(dir.path(), own).expect("another cluster");
+        fs::remove_file(&path).expect("it is there");
+        assert!(matches!(key(), Err(BootstrapError::LostRing { .. })));
     }
 
     #[test]

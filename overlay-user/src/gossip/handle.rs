@@ -301,6 +301,14 @@ impl Gossip {
         .await
     }
 
+    /// Announces whether the interface of a local endpoint is up, if that has changed.
+    pub async fn set_carrier(&self, id: &EndpointId, has_carrier: bool) {
+        let node = self.options.borrow().node.clone();
+        if self.lacks_carrier(&node, id).await == has_carrier {
+            self.change(|machine| machine.set_carrier(id, has_carrier)).await;
+        }
+    }
+
     /// Deletes an endpoint of this node.
     pub async fn delete_endpoint(&self, id: &EndpointId) -> Result<(), MembershipError> {
         self.change(|machine| machine.delete_endpoint(id)).await

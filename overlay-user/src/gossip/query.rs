@@ -71,6 +71,12 @@ impl Gossip {
         self.with_engine(|engine| engine.machine.publishes(&Key::Endpoint(id.clone()))).await
     }
 
+    /// Whether a node has announced that the interface of its endpoint is down.
+    pub async fn lacks_carrier(&self, node: &str, id: &EndpointId) -> bool {
+        self.with_engine(|engine| engine.machine.endpoint_record(node, id).is_some_and(|record| record.down))
+            .await
+    }
+
     /// The endpoints that this node publishes.
     pub async fn own_endpoints(&self) -> Vec<EndpointId> {
         self.with_engine(|engine| {

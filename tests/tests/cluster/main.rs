@@ -12,6 +12,7 @@ mod join;
 mod killed;
 mod neighbors;
 mod partition;
+mod ping;
 mod propagation;
 mod rotation;
 mod site;

@@ -11,14 +11,15 @@ use serde_json::Value;
 
 use crate::site::{ROUTED, TIMEOUT, fleet, host_address, ok, wait_healthy, wait_reaches};
 
-/// The files that have a backup.
-const FILES: [&str; 4] = ["gossip.json", "peers.json", "bindings.json", "join.json"];
+/// The files that the agent needs.
+const FILES: [&str; 6] =
+    ["gossip.json", "peers.json", "bindings.json", "join.json", "keyring.json", "wireguard.key"];
 
 fn state_file(fleet: &Fleet, host: usize, name: &str) -> PathBuf {
     fleet.lab.hosts[host].dir.join("state").join(name)
 }
 
-/// Removes a host's files and their backups, except the seeds.
+/// Removes a host's files and their backups, except the seeds and keys.
 fn lose_state(fleet: &Fleet, host: usize) {
     for name in &FILES[..3] {
         for name in [(*name).to_owned(), format!("{name}.bak")] {
@@ -42,7 +43,7 @@ fn containers_keep_their_traffic_when_state_files_are_lost() {
     let load = Load::with_rate(&fleet.lab, "a", "b", 500).expect("a load");
 
     fleet.lab.hosts[1].stop_agent().expect("stopped");
-    for (name, content) in FILES.into_iter().zip(["", "{", "\0\0\0\0", ""]) {
+    for (name, content) in FILES.into_iter().zip(["", "{", "\0\0\0\0", "", "", ""]) {
         fs::write(state_file(&fleet, 1, name), content).expect("written");
     }
     fleet.lab.hosts[1].start_agent().expect("started");
@@ -62,7 +63,10 @@ fn containers_keep_their_traffic_when_state_files_are_lost() {
 
 #[test]
 fn endpoints_are_recovered_from_the_kernel_when_no_node_has_them() {
-    let mut fleet = fleet("kernel", ROUTED, &[(0, "a"), (0, "b"), (1, "c")]);
+    let mut fleet = fleet("kernel", &format!("{ROUTED} --egress"), &[(0, "a"), (0, "b"), (1, "c")]);
+    until("the host has its interface", TIMEOUT, || {
+        endpoint(&fleet.lab.hosts[0], "host-h1")["state"] == "ready"
+    });
     let (listed, ports) = (fleet.list(0), devices(&fleet, 0));
     for host in fleet.all() {
         fleet.lab.hosts[host].stop_agent().expect("stopped");

@@ -109,9 +109,15 @@ fn update_network(fleet: &Fleet) {
     assert_eq!(ok(host, "network update blue --no-multicast")["multicast"], false);
     until("the host replies", TIMEOUT, || a.netns.ping(host_address(fleet, 0)));
     ok(host, &format!("network update blue --host=false --multicast {ROUTED} --subnet 10.2.0.0/24"));
-    until("the host has left", TIMEOUT, || !links(&fleet.lab.hosts[0].netns).contains_key("ov-42"));
+    until("the hosts have left", TIMEOUT, || {
+        fleet.lab.hosts.iter().all(|host| !links(&host.netns).contains_key("ov-42"))
+    });
     let network: NetworkInfo = fleet.get(0, "/v1/networks/blue").expect("it exists");
     assert_eq!((network.subnets.len(), network.multicast, network.host), (3, true, false));
+    for egress in [true, false] {
+        ok(host, &format!("network update blue --egress={egress}"));
+        until("the host follows", TIMEOUT, || links(&host.netns).contains_key("ov-42") == egress);
+    }
     for (flags, reason) in [
         ("--vni 43", "cannot change its VNI"),
         ("--subnet 10.1.0.0/16", "existing subnets of network"),

@@ -173,22 +173,25 @@ impl UnderlayManager {
     }
 }
 
-/// Resolves the argument of `overlay ping`, a node or an endpoint, to a node's name and VTEP address.
-pub(in crate::agent) fn ping_target(to: &str, state: &State) -> ApiResult<(String, IpAddr)> {
+/// Resolves the argument of `overlay ping`, a node or an endpoint, to a node's name and VTEP address, and the endpoint.
+pub(in crate::agent) fn ping_target(
+    to: &str,
+    state: &State,
+) -> ApiResult<(String, IpAddr, Option<EndpointId>)> {
     let missing =
         || ApiError::not_found(format!("there is no node or endpoint {to:?}; see `overlay node list`"));
     let (Some(cluster), Some(underlay)) = (state.cluster(), state.underlay()) else {
         return Err(ApiError::unavailable("the cluster is not known yet; try again"));
     };
-    let endpoint_node = || {
+    let find_endpoint = || {
         let matches = |(id, endpoint): &(&EndpointId, &Endpoint)| {
             let ip = to.parse().is_ok_and(|ip: IpAddr| endpoint.ips.contains(&ip));
             ip || endpoint.name.as_deref() == Some(to) || id.to_string() == to
         };
-        cluster.endpoints.iter().find(matches).map(|(_, endpoint)| endpoint.node.as_str())
+        cluster.endpoints.iter().find(matches)
     };
-    let name =
-        cluster.nodes.get(to).map(|node| node.name.as_str()).or_else(endpoint_node).ok_or_else(missing)?;
+    let endpoint = if cluster.nodes.contains_key(to) { None } else { find_endpoint() };
+    let name = endpoint.map_or(to, |(_, endpoint)| endpoint.node.as_str());
     let node = cluster.nodes.get(name).ok_or_else(missing)?;
     if name == state.node_name() {
         return Err(ApiError::invalid(format!("{to:?} is on this node; name one on another node")));
@@ -201,7 +204,7 @@ pub(in crate::agent) fn ping_target(to: &str, state: &State) -> ApiResult<(Strin
     let no_route = || ApiError::conflict(format!("there is no route to node {name:?}; see `ip route`"));
     let vtep =
         underlay.vteps.destination_for(&node.vteps).filter(|vtep| underlay.next_hops.contains_key(vtep));
-    Ok((name.to_owned(), vtep.ok_or_else(no_route)?))
+    Ok((name.to_owned(), vtep.ok_or_else(no_route)?, endpoint.map(|(id, _)| id.clone())))
 }
 
 /// Probes a VTEP. Returns the round-trip time, or `None` after a timeout.

@@ -81,6 +81,14 @@ impl Agent {
                 self.forget_devices(|ifindex| ifindex == gone).await;
                 self.underlay_changed().await;
             }
+            Change::Carrier(ifindex) => {
+                // The notification may be outdated.
+                if let Some((id, _)) = self.state.bindings().find(|(_, bound)| *bound == ifindex)
+                    && let Ok(Some(link)) = self.host.link(ifindex).await
+                {
+                    self.engine.announce_carrier(id, link.operational).await;
+                }
+            }
             Change::Lost => {
                 self.routes_changed();
                 match self.host.links().await {
@@ -96,6 +104,19 @@ impl Agent {
     fn routes_changed(&mut self) {
         self.host.clear_route_cache();
         self.underlay.has_new_routes = true;
+    }
+
+    /// Announces the carrier of every port, which may have changed without a notification.
+    pub(super) async fn announce_carriers(&self) {
+        if self.recovery.is_enabled()
+            && let Ok(links) = self.host.links().await
+        {
+            for (id, link) in
+                self.state.bindings().filter_map(|(id, ifindex)| Some((id, links.get(&ifindex)?)))
+            {
+                self.engine.announce_carrier(id, link.operational).await;
+            }
+        }
     }
 
     /// Removes the endpoints whose devices are gone.

@@ -137,7 +137,15 @@ impl Control for Fake {
     }
     async fn ping(&self, to: String) -> ApiResult<Ping> {
         let vtep = "10.88.0.2".to_owned();
-        Ok(Ping { node: to, vtep, rtt_us: Some(310), mtu: Some(1450), problem: None })
+        Ok(Ping {
+            node: to,
+            vtep,
+            rtt_us: Some(310),
+            mtu: Some(1450),
+            problem: None,
+            endpoint: None,
+            endpoint_down: false,
+        })
     }
     async fn nodes(&self) -> ApiResult<Vec<NodeInfo>> {
         Ok(vec![node()])

@@ -186,4 +186,10 @@ pub struct Ping {
     pub mtu: Option<u16>,
     /// The likely cause, if there was no reply.
     pub problem: Option<Problem>,
+    /// The ID of the endpoint, if the request named one.
+    #[serde(default)]
+    pub endpoint: Option<String>,
+    /// Whether its node reports that the endpoint's interface is down. Only the `gossip` engine does.
+    #[serde(default)]
+    pub endpoint_down: bool,
 }

@@ -199,6 +199,9 @@ pub struct EndpointRecord {
     /// Whether it is a host endpoint, which is deleted with its network, rather than a container's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host: bool,
+    /// Whether its interface is down. It keeps its addresses and table entries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub down: bool,
 }
 
 impl EndpointRecord {

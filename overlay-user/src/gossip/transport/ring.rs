@@ -1,7 +1,7 @@
 //! The key ring and its file. All keys decrypt; the one in use also encrypts.
 
 use std::{
-    fmt, io,
+    fmt, fs, io,
     path::{Path, PathBuf},
 };
 
@@ -12,6 +12,7 @@ use super::key::{Key, KeyId};
 use crate::util::{
     files,
     secret_file::{self, SecretFileError},
+    state_file,
 };
 
 /// Maximum number of keys in a ring.
@@ -109,6 +110,14 @@ impl KeyRing {
         Ok(Self { path: Some(path.to_owned()), ..ring })
     }
 
+    /// Restores a missing or corrupt file from its backup, or else updates the backup. `open` reports any failure.
+    pub fn restore(path: &Path) {
+        // A symlink points to a key that an administrator keeps out of the state directory.
+        if !path.is_symlink() {
+            let _reported_by_open = state_file::load(path, |text| Self::parse(text).ok());
+        }
+    }
+
     /// Creates a ring file with one key, which is in use.
     ///
     /// # Errors
@@ -118,7 +127,11 @@ impl KeyRing {
         let ring = Self { path: Some(path.to_owned()), ..Self::in_memory(key) };
         let created = ring.text().and_then(|text| files::create(path, &text));
         match created {
-            Ok(()) => Ok(ring),
+            Ok(()) => {
+                // It may have the keys of another cluster.
+                let _absent = fs::remove_file(state_file::backup_path(path));
+                Ok(ring)
+            }
             // A dangling symlink counts as existing.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 Err(RingError::Exists { path: path.to_owned() })
@@ -200,7 +213,7 @@ impl KeyRing {
     fn write(&self) -> Result<(), RingError> {
         let Some(path) = &self.path else { return Ok(()) };
         self.text()
-            .and_then(|text| files::replace(path, &text))
+            .and_then(|text| state_file::replace(path, &text))
             .map_err(|error| RingError::Unwritable { path: path.clone(), error })
     }
 

@@ -9,7 +9,10 @@ use super::{
 use crate::tables::Ifindex;
 use futures_util::StreamExt as _;
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage, link::LinkAttribute};
+use netlink_packet_route::{
+    AddressFamily, RouteNetlinkMessage,
+    link::{LinkAttribute, LinkFlags},
+};
 use overlay_common::MacAddr;
 use rtnetlink::MulticastGroup;
 use std::{collections::HashMap, time::Duration};
@@ -45,6 +48,8 @@ pub enum Change {
     },
     /// The device is gone from this namespace: deleted, or moved to another.
     LinkGone(Ifindex),
+    /// The host end of a container's pair has gained or lost its carrier.
+    Carrier(Ifindex),
     /// Messages were lost: everything may have changed, and devices may be gone.
     Lost,
 }
@@ -58,13 +63,22 @@ pub struct Watch {
     rerouted: bool,
     /// The last valid MAC address of each neighbour, to filter the notifications that every probe causes.
     macs: HashMap<NeighbourKey, Option<MacAddr>>,
+    /// The last reported carrier of each container's pair.
+    carriers: HashMap<Ifindex, bool>,
 }
 
 impl Watch {
     /// Subscribes. Read the current state *after* this, so that no change is missed.
     pub fn start() -> Result<Self, RtnlError> {
         let (messages, connection) = subscribe(&GROUPS, RECEIVE_BUFFER)?;
-        Ok(Self { messages, connection, due: None, rerouted: false, macs: HashMap::new() })
+        Ok(Self {
+            messages,
+            connection,
+            due: None,
+            rerouted: false,
+            macs: HashMap::new(),
+            carriers: HashMap::new(),
+        })
     }
 
     /// Waits for the next change. Returns `None` if the subscription broke and must be restarted.
@@ -90,6 +104,7 @@ impl Watch {
     fn handle(&mut self, message: NetlinkMessage<RouteNetlinkMessage>) -> Option<Change> {
         if let NetlinkPayload::Overrun(_) = message.payload {
             self.macs.clear();
+            self.carriers.clear();
             return Some(Change::Lost);
         }
         let NetlinkPayload::InnerMessage(message) = message.payload else { return None };
@@ -100,7 +115,14 @@ impl Watch {
                 .iter()
                 .any(|one| matches!(one, LinkAttribute::IfName(name) if veth::is_host_ifname(name)))
         {
-            return None;
+            let (ifindex, flags) = (Ifindex(link.header.index), link.header.flags);
+            let has_carrier = flags.contains(LinkFlags::LowerUp);
+            // A new pair has no carrier to lose.
+            let changed = match self.carriers.insert(ifindex, has_carrier) {
+                Some(before) => before != has_carrier,
+                None => flags.contains(LinkFlags::Up),
+            };
+            return changed.then_some(Change::Carrier(ifindex));
         }
         let is_relevant = if let RouteNetlinkMessage::NewNeighbour(neighbour) = &message {
             neighbour_of(neighbour)
@@ -123,7 +145,9 @@ impl Watch {
         let RouteNetlinkMessage::DelLink(link) = message else { return None };
         // With family AF_BRIDGE, the message only means that the device left a bridge.
         let gone = link.header.interface_family == AddressFamily::Unspec;
-        gone.then_some(Change::LinkGone(Ifindex(link.header.index)))
+        let ifindex = gone.then_some(Ifindex(link.header.index))?;
+        self.carriers.remove(&ifindex);
+        Some(Change::LinkGone(ifindex))
     }
 }
 

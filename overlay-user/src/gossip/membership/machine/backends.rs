@@ -52,8 +52,7 @@ impl Machine {
     fn identity_at(&self, network: &str, ip: IpAddr) -> Option<(&str, BackendIdentity)> {
         let holders = self.known.index().network(network)?.ips.get(&ip)?.iter();
         let claims = holders.filter(|(node, _)| self.alive(node) < Alive::Gone).filter_map(|(node, id)| {
-            let record = self.known.record_set(node)?.records().get(&Key::Endpoint(id.clone()))?;
-            let Record::Endpoint(record) = record else { return None };
+            let record = self.endpoint_record(node, id)?;
             Some((&**node, BackendIdentity::new(record.count, record.name.as_deref())))
         });
         claims.max_by_key(|(_, identity)| identity.instance)

@@ -92,7 +92,8 @@ impl Machine {
         let count = self.stamp()?.count;
         let vni = network.vni.get();
         let EndpointRequest { allowed_ips, name, labels, host, .. } = request;
-        let record = EndpointRecord { count, vni, ips, allowed_ips, name, service: None, labels, host };
+        let record =
+            EndpointRecord { count, vni, ips, allowed_ips, name, service: None, labels, host, down: false };
         self.publish(Key::Endpoint(id.clone()), Some(Record::Endpoint(record)));
         Ok(id)
     }
@@ -136,29 +137,33 @@ impl Machine {
         })
     }
 
+    /// Records whether the interface of a local endpoint is up.
+    pub fn set_carrier(&mut self, id: &EndpointId, has_carrier: bool) {
+        // Fails for a host endpoint that is not published.
+        let _unpublished = self.update_endpoint(id, |record| {
+            record.down = !has_carrier;
+            Ok(())
+        });
+    }
+
+    /// A node's record of an endpoint.
+    pub fn endpoint_record(&self, node: &str, id: &EndpointId) -> Option<&EndpointRecord> {
+        let record = self.known.record_set(node)?.records().get(&Key::Endpoint(id.clone()))?;
+        if let Record::Endpoint(record) = record { Some(record) } else { None }
+    }
+
     /// Publishes the record of a local endpoint again, if `update` changes it.
     fn update_endpoint(
         &mut self,
         id: &EndpointId,
         update: impl FnOnce(&mut EndpointRecord) -> Result<(), MembershipError>,
     ) -> Result<(), MembershipError> {
-        let key = Key::Endpoint(id.clone());
-        let own = self.own().find_map(|(own, record)| match record {
-            Record::Endpoint(record) if *own == key => Some(record.clone()),
-            Record::Node(_)
-            | Record::Network(_)
-            | Record::Endpoint(_)
-            | Record::Block(_)
-            | Record::Service(_)
-            | Record::Revocation(_)
-            | Record::Route(_)
-            | Record::Published(_) => None,
-        });
-        let own = own.ok_or_else(|| MembershipError::NoEndpoint(id.clone()))?;
+        let own =
+            self.endpoint_record(&self.name, id).ok_or_else(|| MembershipError::NoEndpoint(id.clone()))?;
         let mut updated = own.clone();
         update(&mut updated)?;
-        if updated != own {
-            self.publish(key, Some(Record::Endpoint(updated)));
+        if updated != *own {
+            self.publish(Key::Endpoint(id.clone()), Some(Record::Endpoint(updated)));
         }
         Ok(())
     }

@@ -202,3 +202,26 @@ fn service_limit_is_enforced() {
     assert_eq!(one.put_service(&id("db"), 1, service("10.1.0.8")), Err(MembershipError::ServiceLimit(1)));
     assert_eq!(one.put_service(&id("web"), 1, service("10.1.0.8")), Ok(true), "an update adds no service");
 }
+
+#[test]
+fn a_replica_from_an_earlier_version_keeps_the_backends_identified() {
+    let mut one = machine("h1", 1);
+    one.create_network("blue", None, blue()).expect("created");
+    let backend = one.add_endpoint(request(&["10.1.0.2"])).expect("added");
+    one.create_service(&id("web"), Service { endpoints: vec![[10, 1, 0, 2].into()], ..service("10.1.0.9") })
+        .expect("created");
+    let backends = |machine: &Machine| {
+        let cluster = machine.view().cluster;
+        cluster.backends(&id("web"), &cluster.services[&id("web")]).len()
+    };
+    assert_eq!(backends(&one), 1, "control");
+    // That version drops the field that it does not know. Its node sorts first, so it would win a tie.
+    let mut replica = serde_json::to_value(one.latest_service(&id("web"))).expect("JSON");
+    replica["service"].as_object_mut().expect("a service").remove("identities").expect("it is there");
+    one.learn("h0", 1, "service/blue.web", Some(&replica.to_string()));
+    one.learn("h0", 1, "node", Some(r#"{"vteps":["10.88.0.9"],"version":"0.1.0","mode":"up"}"#));
+    one.delete_endpoint(&backend).expect("deleted");
+    assert_eq!(one.add_endpoint(request(&["10.1.0.2"])), Ok(backend), "it has the same ID");
+    one.tick(std::time::Duration::from_millis(100));
+    assert_eq!(backends(&one), 0);
+}
