@@ -123,7 +123,7 @@ pub(super) async fn add(
             .add(rtnl)
             .await?;
     }
-    sync_rules(rtnl).await
+    if routing.gateways.is_empty() { Ok(()) } else { sync_rules(rtnl).await }
 }
 
 /// Gives rules to the interfaces whose default route is not the preferred one, and deletes our other rules.
@@ -138,8 +138,10 @@ pub(in super::super) async fn sync_rules(rtnl: &Rtnl) -> Result<(), RtnlError> {
         let mut routes = routes(rtnl).await?;
         routes.retain(|route| route.destination.addr().is_ipv4() == is_ipv4);
         let mut desired = Vec::new();
-        for default in secondary_defaults(rtnl, &routes).await? {
-            let own = addresses(rtnl).await?.into_iter().filter(|found| {
+        let defaults = secondary_defaults(rtnl, &routes).await?;
+        let addresses = if defaults.is_empty() { Vec::new() } else { addresses(rtnl).await? };
+        for default in defaults {
+            let own = addresses.iter().filter(|found| {
                 found.ifindex == default.device
                     && found.ip.is_ipv4() == is_ipv4
                     && found.message.header.scope != AddressScope::Link
