@@ -27,6 +27,13 @@ impl Apt {
         Self::with_lists("deb", releases, dir)
     }
 
+    /// The host's own apt, with its downloads in a directory.
+    pub(crate) fn of_host(dir: &Path) -> Result<Self> {
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        fs::write(dir.join("apt.conf"), "APT::Sandbox::User \"root\";\n")?;
+        Ok(Self { dir: dir.to_owned() })
+    }
+
     /// Downloads a release's source package into an empty directory; returns the path of its upstream tarball.
     pub(crate) fn source(release: &str, package: &str, dir: &Path) -> Result<PathBuf> {
         Self::with_lists("deb-src", &[release], dir)?.get(&["source", "--download-only", package], dir)?;
@@ -82,7 +89,7 @@ impl Apt {
         let output = output_within(&mut command, TIMEOUT)?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            bail!("`apt-get {}` failed for another release: {}", arguments.join(" "), stderr.trim());
+            bail!("`apt-get {}` failed: {}", arguments.join(" "), stderr.trim());
         }
         Ok(())
     }

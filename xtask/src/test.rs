@@ -6,6 +6,7 @@ mod conformance;
 mod decoders;
 mod figures;
 pub(crate) mod filters;
+mod host_software;
 mod kubernetes;
 mod output;
 mod runtimes;
@@ -41,7 +42,7 @@ pub(crate) struct Options {
     /// Tiers fuzz and decoders: total duration [default: about 1].
     #[arg(long, value_name = "N", conflicts_with = "full", value_parser = clap::value_parser!(u64).range(1..=1440))]
     minutes: Option<u64>,
-    /// Tier fuzz: the random seed [default: the time]. Tiers sim and kube-proxy: the first seed.
+    /// Tier fuzz: the random seed [default: the time]. Tiers sim and kube-proxy: the first seed. Tier hosts: the seed of the setups [default: 1].
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
     /// Tier sim: the number of clusters to simulate [default: 1000].
@@ -80,7 +81,7 @@ impl Options {
     fn validate(&self) -> Result<()> {
         let options: [(&str, bool, &[Tier]); 7] = [
             ("--minutes", self.minutes.is_some(), &[Tier::Fuzz, Tier::Decoders]),
-            ("--seed", self.seed.is_some(), &[Tier::Fuzz, Tier::Sim, Tier::KubeProxy]),
+            ("--seed", self.seed.is_some(), &[Tier::Fuzz, Tier::Sim, Tier::KubeProxy, Tier::Hosts]),
             ("--seeds", self.seeds.is_some(), &[Tier::Sim]),
             ("--accept", self.accept, &[Tier::Vm]),
             ("--services", self.services, &[Tier::Vm]),
@@ -98,7 +99,7 @@ impl Options {
 
     /// Arguments for the tiers that have a command line of their own.
     fn arguments(&self, tier: Tier) -> Vec<String> {
-        if tier == Tier::KubeProxy {
+        if matches!(tier, Tier::KubeProxy | Tier::Hosts) {
             return Vec::new();
         }
         let seeds = if tier == Tier::Sim && self.rest { Some(selection::CI_SEEDS) } else { self.seeds };

@@ -46,6 +46,19 @@ const DOCKER: [&str; 2] = ["encrypted::", "ipvs::"];
 const ENCRYPTION_ON_NEWEST: [&str; 1] = ["joined::"];
 /// Kernel modules that the encryption tests need: WireGuard and NAT.
 const ENCRYPTION_MODULES: [&str; 3] = ["wireguard", "nft_chain_nat", "nft_masq"];
+/// The hosts tests that run in a VM, and their kernel modules.
+const LAYERED: [&str; 1] = ["differential::bonds_and_vlans"];
+const LAYERED_MODULES: [&str; 9] = [
+    "bonding",
+    "8021q",
+    "dummy",
+    "nft_chain_nat",
+    "nft_ct",
+    "nft_fib_inet",
+    "nft_masq",
+    "nft_nat",
+    "nf_conntrack_netlink",
+];
 /// The tests that are not run, and why.
 const NOT_RUN: &str = "not run: prog's 200 000 mutated packets (use --full), and the netns and peer tests that are slow \
                         under emulation or need tshark";
@@ -154,6 +167,20 @@ pub(crate) fn encryption(only: Option<&str>) -> Result<Count> {
         let Ok(outcome) = machine.join() else { bail!("a VM thread panicked") };
         total.add(outcome?.count);
     }
+    Ok(total)
+}
+
+/// Runs the host setups with bonds and VLANs, which many hosts' kernels lack.
+pub(crate) fn hosts(seed: Option<u64>) -> Result<Count> {
+    let mut total = Count::default();
+    let run = [("hosts", Filters::only(&LAYERED))];
+    let tests = binaries(&run, &mut total)?;
+    let kernel = Kernel::of("6.12")?.context("apt has no cloud-amd64 kernel of that series")?;
+    let seed = seed.map(|seed| format!(" OVERLAY_TEST_SEED={seed}")).unwrap_or_default();
+    let script = format!("export OVERLAY_TEST_FULL=1{seed}\n{}", script_line(&run[0]));
+    let image = image::make(&kernel, &tests, &script, (&LAYERED_MODULES, &["nft"]))?;
+    println!("{}  boots {}", kernel.series, kernel.release);
+    total.add(run_on(&kernel, Machine { image: &image, disk: None, clock: Some(Clock::Counts) })?.count);
     Ok(total)
 }
 

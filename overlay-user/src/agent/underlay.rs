@@ -11,7 +11,7 @@ use anyhow::Context as _;
 
 use self::saved::Saved;
 pub(super) use self::{
-    conflicts::{check_vni, route_conflict},
+    conflicts::{check_vni, equal_route, overlapping_route},
     paths::{ping, ping_target},
     saved::wait_for_underlay,
 };

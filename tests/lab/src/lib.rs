@@ -29,6 +29,7 @@ mod parallel;
 mod random;
 mod segments;
 mod skip;
+mod software;
 mod timeout;
 pub mod traffic;
 mod transfer;
@@ -53,6 +54,7 @@ pub use crate::{
     random::Random,
     segments::Datagrams,
     skip::{has_xdp, skip},
+    software::HostSoftware,
     timeout::{hang_timeout, scaled},
     transfer::Data,
     underlay::{Underlay, add_address},

@@ -3,12 +3,15 @@
 //! Run by `cargo xtask test hosts`, as root, one test at a time.
 
 mod addresses;
+mod differential;
+mod firewalls;
 mod leases;
 mod lost_hosts;
 mod names;
 mod nics;
 mod paths;
 mod random;
+mod routing;
 mod tokens;
 
 use std::{

@@ -2,8 +2,8 @@
 
 use std::{io::ErrorKind, net::TcpStream, time::Duration};
 
-use overlay_lab::{inside, run};
-use overlay_tests::fleet::{Fleet, until};
+use overlay_lab::{figure, inside, run};
+use overlay_tests::fleet::{Fleet, millis, until};
 use overlay_user::api::types::NodeState;
 
 use crate::{CONVERGE_TIMEOUT, container, lost_hosts::DEATH_TIMEOUT, problems, transfers, wait_reachable};
@@ -128,4 +128,26 @@ fn overlay_ping_probes_a_node() {
     fleet.lab.underlay.netns.ip("link set h2 down").expect("unplugged");
     let refused = ping("h2").expect_err("it is unreachable").to_string();
     assert!(refused.contains("10.88.0.2 (h2)") && refused.contains("4789"), "{refused}");
+}
+
+#[test]
+fn packet_loss_is_reported_as_loss() {
+    let fleet = Fleet::new("lossy", 2);
+    let nft = |rules: &str| fleet.lab.underlay.netns.run(&["nft", rules]).expect("changed");
+    let loss = || fleet.nodes(0).into_iter().find(|node| node.name == "h2")?.loss_percent;
+    until("the path is measured", CONVERGE_TIMEOUT, || loss() == Some(0));
+    nft("table netdev lossy { chain in { type filter hook ingress device h2 priority 0; }; }");
+    for percent in [30, 60] {
+        nft(&format!(
+            "flush chain netdev lossy in; add rule netdev lossy in udp dport 4789 numgen random mod 100 < {percent} drop"
+        ));
+        until("the loss is shown", 3 * CONVERGE_TIMEOUT, || {
+            let problems = problems(&fleet, 0);
+            assert!(problems.iter().all(|code| code == "packet_loss"), "{problems:?}");
+            !problems.is_empty() && loss().is_some_and(|loss| loss.abs_diff(percent) < 10)
+        });
+    }
+    nft("delete table netdev lossy");
+    let time = until("the problem is cleared", CONVERGE_TIMEOUT, || problems(&fleet, 0).is_empty());
+    figure("packet loss", "cleared after", millis(time));
 }

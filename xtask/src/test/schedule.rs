@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 use super::{
     Count, Options, command, conformance, decoders,
     figures::Figures,
-    kubernetes, runtimes,
+    host_software, kubernetes, runtimes,
     selection::Selection,
     tier::Tier,
     times::{self, Stopwatch, Time},
@@ -154,6 +154,9 @@ fn build_programs(tiers: &[Tier], full: bool, count: &mut Count) -> Programs {
         if tiers.contains(&Tier::Faults) {
             add("OVERLAY_BIN_NEXT", build::next());
         }
+        if tiers.contains(&Tier::Hosts) {
+            add("OVERLAY_HOST_SOFTWARE_DIR", host_software::unpack());
+        }
         if tiers.contains(&Tier::Cni) {
             add("OVERLAY_RUNTIMES_DIR", runtimes::unpack());
         }
@@ -217,6 +220,11 @@ impl Runner<'_> {
         ok_or_count(outcome, tier.name(), &mut count);
         if tier == Tier::Bench {
             let outcome = vm::count::check_budget(&mut count);
+            ok_or_count(outcome, tier.name(), &mut count);
+        }
+        if tier == Tier::Hosts && options.full {
+            let outcome =
+                setup::ensure(&[Group::Vm]).and_then(|()| vm::hosts(options.seed)).map(|ran| count.add(ran));
             ok_or_count(outcome, tier.name(), &mut count);
         }
         if let Some((name, reason)) = options.selection().omitted(tier) {

@@ -5,7 +5,7 @@ use ipnet::IpNet;
 
 use super::Endpoints;
 use crate::{
-    agent::underlay::route_conflict,
+    agent::underlay::{equal_route, overlapping_route},
     api::server::{ApiError, ApiResult},
     cluster::Network,
     tables::state::State,
@@ -31,7 +31,12 @@ impl Endpoints {
                 quoted(&other.name)
             )));
         }
-        Ok(())
+        // A pod CIDR may still have the route of the previous network plugin.
+        if state.cluster().is_some_and(|cluster| cluster.pod_cidrs.contains_key(&network.name)) {
+            return Ok(());
+        }
+        let conflict = equal_route(&network.subnets)?;
+        conflict.map_or(Ok(()), |conflict| Err(refused(format!("{conflict}; choose another subnet"))))
     }
 
     /// Checks that hosts can join a network, which its first published port requires.
@@ -68,7 +73,7 @@ impl Endpoints {
         {
             return refused(format!("it overlaps {lan}, this host's own network"));
         }
-        if let Some(conflict) = route_conflict(subnets)? {
+        if let Some(conflict) = overlapping_route(subnets)? {
             return refused(conflict);
         }
         let others = cluster.networks.values().filter(|other| cluster.has_hosts(other));

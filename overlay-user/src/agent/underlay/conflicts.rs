@@ -37,11 +37,20 @@ fn overlapping(routes: &[ForeignRoute], subnets: &[IpNet]) -> Option<String> {
     })
 }
 
-/// Why this host would lose a destination if it had an interface in these subnets.
-pub(in crate::agent) fn route_conflict(subnets: &[IpNet]) -> ApiResult<Option<String>> {
-    let routes = foreign_routes()
-        .map_err(|error| ApiError::unavailable(format!("cannot list the routes: {error}")))?;
+/// Describes a route of this host that overlaps these subnets.
+pub(in crate::agent) fn overlapping_route(subnets: &[IpNet]) -> ApiResult<Option<String>> {
+    Ok(overlapping(&routes()?, subnets))
+}
+
+/// Describes a route of this host that an interface in these subnets would replace.
+pub(in crate::agent) fn equal_route(subnets: &[IpNet]) -> ApiResult<Option<String>> {
+    let mut routes = routes()?;
+    routes.retain(|route| subnets.iter().any(|subnet| subnet.trunc() == route.to));
     Ok(overlapping(&routes, subnets))
+}
+
+fn routes() -> ApiResult<Vec<ForeignRoute>> {
+    foreign_routes().map_err(|error| ApiError::unavailable(format!("cannot list the routes: {error}")))
 }
 
 /// Refuses a VNI that a vxlan device of this host uses on our UDP port.
