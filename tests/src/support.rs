@@ -13,6 +13,8 @@ use std::{
 use overlay_lab::{Container, Endpoint, Host, Lab, Netns, Node, Options, hang_timeout, over_v4, run};
 use serde_json::Value;
 
+/// A capture filter for an IPv4 underlay that excludes the agents' path probes, which use a reserved VNI.
+pub const CONTAINER_TRAFFIC: &str = "ip and not (udp dst port 4789 and udp[12:4] = 0xfffffe00)";
 /// The network of most tests.
 pub const BLUE: &str = "blue";
 /// Its VNI.

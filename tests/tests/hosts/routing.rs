@@ -45,9 +45,13 @@ fn a_node_routes_between_two_others() {
     let drops = Drops::read(&fleet.lab.hosts[1]);
     assert!(transfers(container(&fleet, 0), container(&fleet, 2)));
     assert_eq!(drops.since(&fleet.lab.hosts[1]).total("vxlan_from_container"), 0);
-    fleet.lab.hosts[1].netns.sysctl("net/ipv4/ip_forward", "0").expect("set");
+    // Masqueraded, the same packets would pass as the router's own.
+    let masquerade =
+        "table ip nat { chain out { type nat hook postrouting priority 100; udp dport 4789 masquerade; }; }";
+    fleet.lab.hosts[1].netns.run(&["nft", masquerade]).expect("added");
     let to = container(&fleet, 2).ip(false).expect("an address");
-    assert!(!container(&fleet, 0).netns.ping(to), "control: the path leads through the second node");
+    assert!(!container(&fleet, 0).netns.ping(to));
+    assert!(drops.since(&fleet.lab.hosts[1]).total("vxlan_from_container") > 0);
 }
 
 #[test]

@@ -77,14 +77,14 @@ fn no_kernel_device_forwards_and_the_programs_run_for_every_ping() {
         );
         for (program, runs) in RunCounts::read(host) {
             let grown = runs - before[&program];
-            // `unguarded` runs after `from_container`, which consumes every frame. `from_anchor` runs only on the
-            // anchor.
-            let idle = matches!(program.0.as_str(), "unguarded" | "from_anchor");
-            assert!(
-                if idle { grown == 0 } else { grown >= 50 },
-                "{program:?} of {} ran {grown} times for 50 pings",
-                host.name
-            );
+            // `unguarded` runs after `from_container`, which consumes every frame. `from_anchor` sees only a
+            // few path probes.
+            let expected = match program.0.as_str() {
+                "unguarded" => 0..1,
+                "from_anchor" => 0..25,
+                _ => 50..u64::MAX,
+            };
+            assert!(expected.contains(&grown), "{program:?} of {} ran {grown} times for 50 pings", host.name);
         }
     }
 }

@@ -7,8 +7,8 @@ use overlay_tests::{
     groups::{assert_received, listen, received, send},
     raw::udp4,
     support::{
-        BLUE, Drops, addresses, assert_connected, container, hosts, mac, pair, start, v4, v6, wait_for,
-        wait_for_capture,
+        BLUE, CONTAINER_TRAFFIC, Drops, addresses, assert_connected, container, hosts, mac, pair, start, v4,
+        v6, wait_for, wait_for_capture,
     },
 };
 
@@ -68,7 +68,9 @@ fn encrypted_network_never_sends_unencrypted() {
         lab.hosts.iter().all(|host| host.status().expect("status")["problems"][0]["code"] == "not_encrypted")
     };
     wait_for("the problem", std::time::Duration::from_secs(2), problem);
-    let mut capture = Capture::start(&lab.underlay.netns, "h1", "udp port 4789").expect("a capture");
+    let mut capture =
+        Capture::start(&lab.underlay.netns, "h1", &format!("udp port 4789 and {CONTAINER_TRAFFIC}"))
+            .expect("a capture");
     for ip in &b.ips {
         assert!(!a.netns.ping(*ip), "{ip}");
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use overlay_lab::{Capture, Container, Lab, Netns, Underlay};
 use overlay_tests::support::{
-    BLUE, Drops, assert_connected, container, dump, endpoint, links, pair, v4, v6, wait_for, wait_for_capture,
+    BLUE, CONTAINER_TRAFFIC, Drops, assert_connected, container, dump, endpoint, links, pair, v4, v6,
+    wait_for, wait_for_capture,
 };
 
 /// Timeout for the agent to apply a change.
@@ -105,7 +106,9 @@ fn route_change_to_a_vtep_is_applied() {
     let gateway = gateway(&lab);
     let next_hop = || dump(&lab.hosts[0], "vteps")[0]["next_hop"].clone();
     let through_gateway = || {
-        let mut capture = Capture::inbound(&gateway, "eth0", "udp port 4789").expect("a capture");
+        let mut capture =
+            Capture::inbound(&gateway, "eth0", &format!("udp port 4789 and {CONTAINER_TRAFFIC}"))
+                .expect("a capture");
         assert_connected(a, b);
         wait_for_capture();
         capture.fields("", &["ip.src"]).expect("tshark").len()

@@ -6,15 +6,12 @@ use std::{
 };
 
 use overlay_lab::{Capture, Lab};
-use overlay_tests::support::{BLUE_VNI, container, pair, wait_for_capture};
+use overlay_tests::support::{BLUE_VNI, CONTAINER_TRAFFIC, container, pair, wait_for_capture};
 
 use crate::{anchor::offloads, traffic};
 
 /// The minimum number of captured packets.
 const PACKETS: usize = 10_000;
-
-/// A capture filter that excludes the agents' path probes, which use a reserved VNI.
-const CONTAINER_TRAFFIC: &str = "ip and not (udp dst port 4789 and udp[12:4] = 0xfffffe00)";
 
 const FIELDS: [&str; 15] = [
     "ip.src",

@@ -50,6 +50,7 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Protocols, "avahi-daemon", &["avahi-daemon"]),
     (Group::Protocols, "busybox-static", &["busybox"]),
     (Group::Protocols, "dnsmasq-base", &["dnsmasq"]),
+    (Group::Traffic, "conntrack", &["conntrack"]),
     (Group::Traffic, "ethtool", &["ethtool"]),
     (Group::Protocols, "iperf", &["iperf"]),
     (Group::Traffic, "iptables", &["iptables"]),
