@@ -1,7 +1,7 @@
 //! The differential test of Swarm: the same commands and stack files on Docker's overlay driver and on ours.
 //!
-//! All cases share one swarm. Each runs on both drivers at once, with no pause between its commands. The results must
-//! agree, except for the differences that the case declares and `docs/swarm.md` lists.
+//! All cases share one swarm. Each runs on one driver and then on the other, with no pause between its commands.
+//! The results must agree, except for the differences that the case declares and `docs/swarm.md` lists.
 
 mod cases;
 mod observe;
@@ -93,7 +93,8 @@ fn has_ipvs() -> bool {
 
 /// Runs a case on both drivers. Returns the number of facts compared, and of those that differ as intended.
 fn run(case: &Case, sides: &[Side<'_>; 2]) -> Result<(usize, usize)> {
-    let accepted = map_parallel(sides, 2, |side| side.run(case)).into_iter().collect::<Result<Vec<_>>>()?;
+    // Not concurrently: Docker's driver often times out if a worker attaches to two new networks at once.
+    let accepted = sides.iter().map(|side| side.run(case)).collect::<Result<Vec<_>>>()?;
     sides[0].lab.engines.iter().try_for_each(|engine| engine.run(&["sh", "-c", FORWARD]).map(drop))?;
     // Docker's gossip of names and peers can take two rounds of its bulk sync.
     until("both drivers agree", 2 * CONVERGE_TIMEOUT, || {

@@ -82,19 +82,11 @@ impl<'a> Side<'a> {
             let words: Vec<&str> = line.split(' ').collect();
             let (host, arguments) = words.split_first().context("an empty command")?;
             let engine = self.lab.engine(usize::from(host.starts_with("h2")))?;
-            let mut result = if host.ends_with('?') {
+            let result = if host.ends_with('?') {
                 until(command, CONVERGE_TIMEOUT, || engine.docker(arguments))
             } else {
                 engine.docker(arguments)
             };
-            if !self.is_ours() && !host.ends_with('!') && is_attach_timeout(&result) {
-                // Docker's driver now and then fails to attach a worker's first container. That is no reference result.
-                println!("repeating `{line}`: {result:?}");
-                if let Some(name) = arguments.iter().skip_while(|word| **word != "--name").nth(1) {
-                    engine.docker(&["rm", "--force", name])?;
-                }
-                result = engine.docker(arguments);
-            }
             let is_expected = result.is_err() == host.ends_with('!');
             ensure!(is_expected || self.is_ours(), "control: on Docker's driver, `{line}` gives {result:?}");
             if !is_expected {
@@ -135,8 +127,4 @@ impl<'a> Side<'a> {
             .try_for_each(|engine| remove(engine, &["ps", "--all"], &["rm", "--force"]))?;
         remove(self.lab.manager()?, &["network", "ls"], &["network", "rm"])
     }
-}
-
-fn is_attach_timeout(result: &Result<String>) -> bool {
-    result.as_ref().is_err_and(|error| error.to_string().contains("context deadline exceeded"))
 }

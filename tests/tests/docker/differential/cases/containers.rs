@@ -67,7 +67,7 @@ pub(super) const CASES: &[Case] = &[
             "h1 {network} @m",
             "h1 create --name @a --network @n --publish 8{n}:80 web:test",
             "h1 network connect @m @a",
-            "h1 start @a",
+            "h1? start @a",
             "h2 {run} --name @b --network @m web:test",
         ],
         containers: 2,
@@ -86,8 +86,12 @@ pub(super) const CASES: &[Case] = &[
             "h2 network connect @n @b",
             "h2 {run} --name @c --network @i web:test",
             "h2 network connect @m @c",
+            // Docker chooses the default route by the networks' names, among other things.
+            "h1 {network} @k",
+            "h1 {run} --name @d --network @k web:test",
+            "h1 network connect @m @d",
         ],
-        containers: 3,
+        containers: 4,
         ports: &["8{n}", "9{n}"],
         ..EMPTY
     },

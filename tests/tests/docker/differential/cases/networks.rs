@@ -84,6 +84,20 @@ pub(super) const CASES: &[Case] = &[
         ..EMPTY
     },
     Case {
+        name: "mtu_above_the_underlays",
+        commands: &[
+            "h1 {network} -o com.docker.network.driver.mtu=9000 @n",
+            "h1 {run} --name @a --network @n web:test",
+            "h1 {run} --name @b --network @n web:test",
+        ],
+        containers: 2,
+        differences: &[
+            Difference { row: "MTU option above the underlay's", fact: "MTU of", ours: "1450" },
+            Difference { row: "MTU option above the underlay's", fact: "status", ours: "mtu_too_large" },
+        ],
+        ..EMPTY
+    },
+    Case {
         name: "unknown_option",
         commands: &["h1 {network} -o colour=red @n"],
         differences: &[
