@@ -57,6 +57,13 @@ fn run(name: &str, setups: &[Setup], at_once: usize) {
         let lab = if name == "veth" { number } else { number + 100 };
         let result = catch_unwind(|| compare(setup, lab).unwrap_or_else(|error| vec![format!("{error:#}")]));
         let faults = result.unwrap_or_else(|_| vec!["panicked".to_owned()]);
+        if full() {
+            figure(
+                "differential",
+                &format!("{name}, setup {number}"),
+                format!("{} unexplained", faults.len()),
+            );
+        }
         let describe = |fault| format!("setup {number}, {setup:?}: {fault}");
         faults.iter().map(describe).inspect(|fault| eprintln!("{fault}")).collect::<Vec<_>>()
     });

@@ -18,6 +18,8 @@ use super::{
 
 /// The address of the external host.
 pub(super) const EXTERNAL: [u8; 4] = [10, 88, 0, 99];
+/// In a VM the shell is busybox, which would run its own applets.
+const PREFER_PATH: &str = r#"ip() { "$(which ip)" "$@"; }; ping() { "$(which ping)" "$@"; }"#;
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The hosts of one overlay.
@@ -66,7 +68,7 @@ impl Network {
     pub(super) fn sh(&self, host: usize, script: &str) -> Result<String> {
         match self.software.get(host) {
             Some(software) if !script.contains(" netns ") => software.sh(script),
-            _ => run(self.netns(host).command("sh").args(["-ec", script])),
+            _ => run(self.netns(host).command("sh").args(["-ec", &format!("{PREFER_PATH}; {script}")])),
         }
     }
 
