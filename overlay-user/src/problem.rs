@@ -171,8 +171,8 @@ problem_codes! {
         "a network that hosts are attached to overlaps a route of the host, so only one of the two is reachable",
         "delete the route, or recreate the network with another subnet";
     VniConflict, "vni_conflict", Degraded,
-        "a vxlan device of the host has the VNI and UDP port of a network",
-        "give one of them another VNI";
+        "a vxlan device of the host, or a network of Docker's overlay driver, has the VNI and UDP port of a network",
+        "recreate one of them with another VNI";
     MulticastGroups, "groups", Degraded,
         "a container or node joined more multicast groups than the limit",
         "join fewer groups; the groups past the limit are not delivered";
@@ -280,9 +280,6 @@ problem_codes! {
     ManagerWithoutPlugin, "manager_without_plugin", Note,
         "a Swarm manager does not have the plugin, or has it under another name",
         "enable the plugin there, or demote the node; if it is already the leader, then also restart its Docker engine";
-    DockerVniConflict, "docker_vni_conflict", Degraded,
-        "a network of Docker's overlay driver got the VNI of one of ours, and carries no traffic between nodes",
-        "remove one of the two networks, and create it again with another VNI";
 
     // Kubernetes.
     NodeLeftOut, "node_left_out", Degraded,

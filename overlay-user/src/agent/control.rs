@@ -186,7 +186,11 @@ impl Control for Handle {
     }
 
     async fn notes(&self, notes: Notes) -> ApiResult<()> {
-        self.agent.lock().await.health.set_notes(notes.notes);
+        let mut agent = self.agent.lock().await;
+        agent.health.set_notes(notes.notes);
+        if agent.underlay.set_builtin_networks(notes.builtin_networks) {
+            agent.underlay_changed().await;
+        }
         Ok(())
     }
 

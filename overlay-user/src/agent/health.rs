@@ -84,10 +84,8 @@ impl Health {
         self.update(ProblemCode::TableFull, problem);
     }
 
-    /// Replaces the notes and logs the new ones. A VNI conflict breaks traffic, so it counts as a problem.
-    pub(super) fn set_notes(&mut self, mut notes: Vec<types::Problem>) {
-        let conflict = notes.iter().position(|note| note.code == ProblemCode::DockerVniConflict.as_str());
-        self.set(ProblemCode::DockerVniConflict, conflict.map(|index| notes.remove(index).message));
+    /// Replaces the notes and logs the new ones.
+    pub(super) fn set_notes(&mut self, notes: Vec<types::Problem>) {
         for note in notes.iter().filter(|note| !self.notes.contains(note)) {
             tracing::warn!("{}", note.message);
         }

@@ -17,6 +17,7 @@ pub(super) use self::{
 };
 use super::reconciler::Findings;
 use crate::{
+    api::types::BuiltinNetwork,
     cluster::Vteps,
     config::{Config, UnderlayMode, VxlanSection},
     engine::Engine,
@@ -41,6 +42,8 @@ pub(super) struct UnderlayManager {
     vxlan: VxlanSection,
     /// Whether other VXLAN devices use our UDP port.
     is_port_shared: bool,
+    /// The networks of Docker's overlay driver, which use that port too.
+    builtin_networks: Vec<BuiltinNetwork>,
     /// Whether the host's routes may have changed since `check_routes` read them.
     pub(super) has_new_routes: bool,
     probes: Probes,
@@ -65,6 +68,7 @@ impl UnderlayManager {
             device_name: link.name.clone(),
             saved: Saved { device: link.name, vtep: link.vteps.first() },
             state_dir: state_dir.to_owned(),
+            builtin_networks: Vec::new(),
             has_new_routes: true,
             initial_vteps: link.vteps,
             mode: config.node.underlay_mode,
@@ -113,6 +117,7 @@ impl UnderlayManager {
         host: &Host,
         engine: &dyn Engine,
     ) {
+        underlay.foreign_vnis.extend(self.builtin_vnis());
         self.is_port_shared |= !underlay.foreign_vnis.is_empty();
         underlay.shared = self.is_port_shared;
         self.probe_paths(underlay, state, engine).await;

@@ -23,7 +23,7 @@ pub use connection::{
     ConnectionInfo, ConnectionKind, ConnectionList, ConnectionProtocol, ConnectionQuery, ConnectionState,
     ConnectionStatus,
 };
-pub use docker::{EndpointLabels, NetworkLabel, Notes};
+pub use docker::{BuiltinNetwork, EndpointLabels, NetworkLabel, Notes};
 pub use dump::{FdbRow, FloodRow, NeighRow, PortRow, Row, Table, VtepRow};
 pub use ipam::{BlockInfo, IpamFault, IpamInfo, Lease, Leased, Reserve, SubnetInfo};
 pub use port::{PortPublish, PortsPublish, PublishedPort};

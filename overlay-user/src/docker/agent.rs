@@ -10,7 +10,7 @@ use crate::api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
         EndpointAdd, EndpointInfo, EndpointLabels, Lease, Leased, NetworkCreate, NetworkInfo, NetworkLabel,
-        NodeInfo, Notes, PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        NodeInfo, Notes, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
 };
 
@@ -70,7 +70,7 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     /// Sets a network's display name.
     fn label_network(&self, name: &str, label: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// Replaces the driver's problems in the agent's status.
-    fn notes(&self, notes: Vec<Problem>) -> impl Future<Output = Result<(), AgentError>> + Send;
+    fn notes(&self, notes: Notes) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// All services.
     fn services(&self) -> impl Future<Output = Result<Vec<ServiceInfo>, AgentError>> + Send;
     /// Creates or replaces a service.
@@ -256,8 +256,8 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
             .map(|_: NetworkInfo| ())
     }
 
-    async fn notes(&self, notes: Vec<Problem>) -> Result<(), AgentError> {
-        let notes = &Notes { notes };
+    async fn notes(&self, notes: Notes) -> Result<(), AgentError> {
+        let notes = &notes;
         self.call_once(|client| async move { client.post("/v1/notes", notes, &[], TIMEOUT).await })
             .await
             .map(|_: serde_json::Value| ())

@@ -16,14 +16,14 @@ use tokio::time::{Instant, interval, sleep};
 use super::{
     agent::{AgentApi, AgentError},
     driver::Driver,
-    engine::{ALLOW_IPS_LABEL, AllowIps, ContainerName, Dockerd, EngineError, Networks},
+    engine::{ALLOW_IPS_LABEL, AllowIps, ContainerName, Dockerd, EngineError},
     store::{Content, Endpoint},
 };
 use crate::{
-    api::types::{self, EndpointInfo, EndpointLabels, NetworkInfo},
+    api::types::{self, BuiltinNetwork, EndpointInfo, EndpointLabels, NetworkInfo, Notes},
     cluster::check_name,
     problem::{Problem, ProblemCode},
-    util::words::{list, quoted},
+    util::words::quoted,
 };
 
 /// Interval between full resyncs, for an agent that has restarted.
@@ -112,29 +112,12 @@ async fn sync<A: AgentApi>(
     driver.set_problems(ProblemCode::AllowIpsRefused, refused);
     let ours = driver.agent().networks().await.unwrap_or_default();
     label_networks(&networks.names, &ours, driver).await;
-    let conflict = vni_conflict(&networks, &ours);
-    let problems = driver.problems(listed, |network| networks.names.contains_key(network));
-    let notes = conflict.into_iter().chain(problems).collect();
-    if let Err(error) = driver.agent().notes(notes).await {
+    let notes = driver.problems(listed, |network| networks.names.contains_key(network));
+    let builtin = networks.builtin_vnis.into_iter().map(|(vni, name)| BuiltinNetwork { name, vni });
+    if let Err(error) = driver.agent().notes(Notes { notes, builtin_networks: builtin.collect() }).await {
         tracing::debug!(%error, "cannot report problems to the agent");
     }
     Ok(())
-}
-
-/// Reports the networks of Docker's own overlay driver that got the VNI of one of ours.
-fn vni_conflict(networks: &Networks, ours: &[NetworkInfo]) -> Option<types::Problem> {
-    let conflicts = ours.iter().filter_map(|network| {
-        let theirs = quoted(networks.builtin_vnis.get(&network.vni)?);
-        let name = networks.names.get(&network.name).or(network.label.as_ref()).unwrap_or(&network.name);
-        Some(format!(
-            "network {theirs} of Docker's overlay driver has VNI {} of network {}",
-            network.vni,
-            quoted(name)
-        ))
-    });
-    let conflicts: Vec<String> = conflicts.collect();
-    let message = format!("{}, and carries no traffic between nodes", list(&conflicts));
-    (!conflicts.is_empty()).then(|| Problem::new(ProblemCode::DockerVniConflict, message).into())
 }
 
 /// Removes endpoints whose containers went away unreported: those that the agent lacked twice in a row.

@@ -88,7 +88,7 @@ pub struct Underlay {
     pub anchors: Anchors,
     /// Whether other vxlan devices listen on our UDP port.
     pub shared: bool,
-    /// The names of those devices in this namespace, by VNI.
+    /// Their VNIs, each with a description of its user.
     pub foreign_vnis: BTreeMap<Vni, String>,
     /// Our WireGuard devices, while a network needs them.
     pub wireguard: WireguardDevices,

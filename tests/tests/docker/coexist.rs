@@ -41,8 +41,13 @@ fn a_vni_of_both_drivers_is_refused_or_reported() -> Result<()> {
     wait_reported(manager, "notes", &[])?;
     wait_reported(manager, "problems", &[])?;
     builtin("later", 5001)?;
-    wait_reported(manager, "problems", &["docker_vni_conflict", "VNI 5001", "early", "later"])?;
-    lab.network_remove("later")?;
+    start_services(&lab, "early")?;
+    start_services(&lab, "later")?;
+    for engine in &lab.engines {
+        wait_reported(engine, "problems", &["vni_conflict", "VNI 5001", "early", "later"])?;
+    }
+    check(&lab, &["early", "later"])?;
+    down(&lab, "later")?;
     wait_reported(manager, "problems", &[])
 }
 
@@ -53,6 +58,10 @@ fn up(lab: &DockerLab, name: &str, builtin: bool) -> Result<()> {
     } else {
         lab.network_create(name, &[])?;
     }
+    start_services(lab, name)
+}
+
+fn start_services(lab: &DockerLab, name: &str) -> Result<()> {
     let [web, client] = services(name);
     lab.service_create(&web, name, &["--mode", "global"], &[WEB])?;
     lab.service_create(&client, name, &["--mode", "global"], &[BUSYBOX, "sleep", "1000000"])?;

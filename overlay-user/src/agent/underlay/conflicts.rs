@@ -6,7 +6,10 @@ use overlay_common::Vni;
 use super::UnderlayManager;
 use crate::{
     agent::health::Health,
-    api::server::{ApiError, ApiResult},
+    api::{
+        server::{ApiError, ApiResult},
+        types::BuiltinNetwork,
+    },
     cluster::Network,
     kernel::firewall::OWN_DEVICES,
     kernel::netlink::{
@@ -55,18 +58,29 @@ fn routes() -> ApiResult<Vec<ForeignRoute>> {
 
 /// Refuses a VNI that a vxlan device of this host uses on our UDP port.
 pub(in crate::agent) fn check_vni(network: &str, vni: u32, state: &State) -> ApiResult<()> {
-    let device =
+    let user =
         state.underlay().zip(Vni::new(vni).ok()).and_then(|(underlay, vni)| underlay.foreign_vnis.get(&vni));
-    device.map_or(Ok(()), |device| {
+    user.map_or(Ok(()), |user| {
         Err(ApiError::conflict(format!(
-            "network {} cannot have VNI {vni}, which this host's vxlan device {} uses; choose another VNI",
-            quoted(network),
-            quoted(device)
+            "network {} cannot have VNI {vni}, which {user} uses; choose another VNI",
+            quoted(network)
         )))
     })
 }
 
 impl UnderlayManager {
+    /// Sets the networks of Docker's overlay driver. Returns whether they changed.
+    pub(in crate::agent) fn set_builtin_networks(&mut self, networks: Vec<BuiltinNetwork>) -> bool {
+        std::mem::replace(&mut self.builtin_networks, networks) != self.builtin_networks
+    }
+
+    /// Their entries for `Underlay::foreign_vnis`.
+    pub(super) fn builtin_vnis(&self) -> impl Iterator<Item = (Vni, String)> {
+        self.builtin_networks.iter().filter_map(|BuiltinNetwork { name, vni }| {
+            Some((Vni::new(*vni).ok()?, format!("network {} of Docker's overlay driver", quoted(name))))
+        })
+    }
+
     /// Reports the networks with a host interface that overlap a route of the host. The routes are read only after they
     /// changed, which they also do when such an interface appears.
     pub(in crate::agent) fn check_routes(&mut self, state: &State, health: &mut Health) {

@@ -33,4 +33,17 @@ pub struct NetworkLabel {
 pub struct Notes {
     /// The notes; at most 64 are kept.
     pub notes: Vec<Problem>,
+    /// The networks of Docker's own overlay driver. Their vxlan devices are in namespaces that the agent does not see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub builtin_networks: Vec<BuiltinNetwork>,
+}
+
+/// A VNI of a network of Docker's own overlay driver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BuiltinNetwork {
+    /// The network's name.
+    pub name: String,
+    /// The VNI.
+    pub vni: u32,
 }

@@ -24,7 +24,7 @@ use super::{
     sysctl::{self, SysctlError},
     veth::{link_up, no_link_local},
 };
-use crate::tables::Ifindex;
+use crate::{tables::Ifindex, util::words::quoted};
 
 /// An anchor, by underlay address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,13 +117,13 @@ pub fn check_port(links: &BTreeMap<Ifindex, Link>, port: u16) -> Result<bool, Un
     }
 }
 
-/// The other vxlan devices on the UDP port, by VNI.
+/// Describes the other vxlan devices on the UDP port, by VNI.
 pub(super) fn foreign_vnis(links: &BTreeMap<Ifindex, Link>, port: u16) -> BTreeMap<Vni, String> {
     let vni = |link: &Link| Vni::new(link.vxlan.filter(|vxlan| vxlan.port == port)?.vni).ok();
     links
         .values()
         .filter(|link| !is_ours(link))
-        .filter_map(|link| Some((vni(link)?, link.name.clone())))
+        .filter_map(|link| Some((vni(link)?, format!("this host's vxlan device {}", quoted(&link.name)))))
         .collect()
 }
 

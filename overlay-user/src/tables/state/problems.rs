@@ -143,11 +143,10 @@ impl State {
     }
 
     fn vni_conflict(&self, network: &Network) -> Option<Problem> {
-        let device = self.underlay()?.foreign_vnis.get(&network.vni)?;
+        let user = self.underlay()?.foreign_vnis.get(&network.vni)?;
         let message = format!(
-            "network {} and this host's vxlan device {} both have VNI {}, so they are not isolated from each other",
+            "network {} and {user} both have VNI {}, so they are not isolated from each other",
             quoted(network.label.as_ref().unwrap_or(&network.name)),
-            quoted(device),
             network.vni
         );
         Some(Problem::new(ProblemCode::VniConflict, message))

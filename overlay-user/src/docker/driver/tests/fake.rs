@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use crate::{
     api::types::{
         EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkCreate, NetworkInfo, NodeInfo,
-        PortPublish, PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        Notes, PortPublish, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
     docker::agent::{AgentApi, AgentError},
 };
@@ -155,7 +155,7 @@ impl AgentApi for Arc<Fake> {
         self.available().map(drop)
     }
 
-    async fn notes(&self, _: Vec<Problem>) -> Result<(), AgentError> {
+    async fn notes(&self, _: Notes) -> Result<(), AgentError> {
         self.available().map(drop)
     }
 
