@@ -198,7 +198,7 @@ impl Network {
                 // The kernel deletes the link-local address and the device's routes; a network manager restores them.
                 self.sh(
                     0,
-                    "ip link set eth1 down; sleep 1; ip link set eth1 up; ip address replace fe80::1/64 dev eth1",
+                    "ip link set eth1 down; ip link set eth1 up; ip address replace fe80::1/64 dev eth1",
                 )?;
                 self.add_routes()
             }
@@ -207,15 +207,16 @@ impl Network {
     }
 }
 
-/// Starts FRR, unless it runs, with a session on each uplink that announces the VTEP.
+/// Starts FRR, with a session on each uplink that announces the VTEP.
 ///
-/// FRR 8.4 does not restore a nexthop group after a link flap, so it uses none.
+/// If it runs, it is restarted: FRR 8.4 does not restore a nexthop group after a link flap.
 fn bgp(number: usize, vtep: IpAddr) -> String {
     let (family, length) = if vtep.is_ipv4() { ("ipv4", 32) } else { ("ipv6", 128) };
     format!(
-        "test -d /run/frr && exit
-mkdir /run/frr; echo frrvty:x:6179:root >> /etc/group; rm /etc/frr/frr.conf; printf 'interface %s\\n ipv6 nd ra-interval 1\\n' eth0 eth1 > /etc/frr/zebra.conf
-echo 'no zebra nexthop kernel enable' >> /etc/frr/zebra.conf
+        "for pid in $(cat /run/frr/*.pid); do
+    kill $pid; while grep -qs '^State:.[^Z]' /proc/$pid/status; do sleep 0.1; done
+done
+mkdir -p /run/frr; echo frrvty:x:6179:root >> /etc/group; rm -f /etc/frr/frr.conf; printf 'interface %s\\n ipv6 nd ra-interval 1\\n' eth0 eth1 > /etc/frr/zebra.conf
 cat > /etc/frr/bgpd.conf <<END
 router bgp 6500{number}
  bgp router-id 10.99.0.{number}
