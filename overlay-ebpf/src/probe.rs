@@ -157,7 +157,8 @@ fn encapsulate<O: OuterHeader, I: Header>(
     let Grown::Done(pkt) = pkt.grow_ip::<O>()? else { return Err(DropReason::KernelRefused) };
     let pkt = pkt.overwrite(0, eth)?.overwrite(ETH, ip)?;
     let pkt = pkt.overwrite(ETH + I::LEN, udp)?.overwrite(ETH + I::LEN + UdpHdr::LEN, vxlan)?;
-    pkt.overwrite(O::LEN, header_of(ethertype))?;
+    // A VLAN's lower device may run `to_underlay` too, and must not encapsulate the probe again.
+    pkt.overwrite(O::LEN, header_of(ethertype))?.set_mark(0);
     Ok(Verdict::Pass)
 }
 

@@ -167,7 +167,7 @@ mod tests {
         let error = options("netns --seed 1").validate().expect_err("netns has no seed");
         assert_eq!(
             error.to_string(),
-            "--seed applies only to `cargo xtask test fuzz` and `sim` and `kube-proxy`"
+            "--seed applies only to `cargo xtask test fuzz` and `sim` and `kube-proxy` and `hosts`"
         );
         assert!(options("--accept").validate().is_err());
         assert!(options("sim --seed 1 --seeds 2").validate().is_ok());

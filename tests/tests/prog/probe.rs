@@ -89,6 +89,8 @@ fn tunnelled(kernel: &Kernel, datagram: &[u8]) -> Vec<u8> {
     let meta = Meta { mark: PROBE, ..Meta::default() };
     let outcome = kernel.run_with(Hook::ToUnderlay, datagram, meta);
     assert_eq!((outcome.verdict, outcome.deltas), (Verdict::Pass, BTreeMap::new()));
+    let lower_device = kernel.run_with(Hook::ToUnderlay, &outcome.frame, Meta { mark: outcome.mark, ..meta });
+    assert_eq!((lower_device.verdict, &lower_device.frame), (Verdict::Pass, &outcome.frame));
     outcome.frame
 }
 

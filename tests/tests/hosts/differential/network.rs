@@ -169,7 +169,8 @@ impl Network {
         let (other, main) = (format!("via {other} dev eth0"), format!("via {main} dev eth1 onlink"));
         let by_rule = |selector| {
             format!(
-                "{ip} route replace {to} {other}; {ip} route replace {to} {main} table 100
+                "{ip} route del {to} 2>/dev/null || true
+                 {ip} route replace {to} {main} table 100; {ip} route add {to} {other}
                  {ip} rule del pref 100 2>/dev/null || true; {ip} rule add {selector} table 100 pref 100"
             )
         };
