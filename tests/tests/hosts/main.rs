@@ -12,6 +12,7 @@ mod nics;
 mod paths;
 mod random;
 mod routing;
+mod start_order;
 mod tokens;
 
 use std::{
