@@ -59,6 +59,8 @@ const LAYERED_MODULES: [&str; 9] = [
     "nft_nat",
     "nf_conntrack_netlink",
 ];
+/// The variable that selects host setups by number.
+const SETUPS: &str = "OVERLAY_TEST_SETUPS";
 /// The tests that are not run, and why.
 const NOT_RUN: &str = "not run: prog's 200 000 mutated packets (use --full), and the netns and peer tests that are slow \
                         under emulation or need tshark";
@@ -177,7 +179,8 @@ pub(crate) fn hosts(seed: Option<u64>) -> Result<Count> {
     let tests = binaries(&run, &mut total)?;
     let kernel = Kernel::of("6.12")?.context("apt has no cloud-amd64 kernel of that series")?;
     let seed = seed.map(|seed| format!(" OVERLAY_TEST_SEED={seed}")).unwrap_or_default();
-    let script = format!("export OVERLAY_TEST_FULL=1{seed}\n{}", script_line(&run[0]));
+    let only = std::env::var(SETUPS).map(|numbers| format!(" {SETUPS}='{numbers}'")).unwrap_or_default();
+    let script = format!("export OVERLAY_TEST_FULL=1{seed}{only}\n{}", script_line(&run[0]));
     let image = image::make(&kernel, &tests, &script, (&LAYERED_MODULES, &["nft"]))?;
     println!("{}  boots {}", kernel.series, kernel.release);
     total.add(run_on(&kernel, Machine { image: &image, disk: None, clock: Some(Clock::Counts) })?.count);

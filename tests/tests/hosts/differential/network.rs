@@ -183,7 +183,7 @@ impl Network {
                  {ip} route replace {to} nhid 3"
             ),
             Route::SourceRule => by_rule(format!("from {own}")),
-            Route::PortRule => by_rule("ipproto udp dport 4789".to_owned()),
+            Route::PortRule => by_rule("ipproto 17 dport 4789".to_owned()),
             Route::Bgp => bgp(host + 1, own),
         }
     }
