@@ -41,8 +41,8 @@ impl Network {
         ip.contains(':') && !self.subnets().any(|subnet| subnet.addr().is_ipv6())
     }
 
-    /// Those of an endpoint's addresses that are node-local, without their prefix length. They become its allowed
-    /// addresses, since Docker's DNS returns them to containers on the same node.
+    /// An endpoint's node-local addresses, without their prefix length. They become its allowed addresses,
+    /// since Docker's DNS returns them to containers on the same node.
     pub(super) fn node_local(&self, ips: &[String]) -> Vec<String> {
         let local = ips.iter().filter(|ip| self.is_node_local(ip));
         local.filter_map(|ip| ip.split('/').next()).map(str::to_owned).collect()

@@ -70,7 +70,7 @@ fn a_rolling_upgrade_reports_no_blocked_path() {
         upgraded.stop_agent().expect("stopped");
         upgraded.overlay.clone_from(&current);
         upgraded.start_agent().expect("started");
-        assert_stays_healthy(&fleet, &Vec::from_iter(0..=host), WATCH_TIME);
+        assert_stays_healthy(&fleet, &(0..=host).collect::<Vec<_>>(), WATCH_TIME);
         wait_reachable(&fleet);
         assert!(transfers(container(&fleet, host), container(&fleet, (host + 1) % 3)));
     }

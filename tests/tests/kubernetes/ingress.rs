@@ -139,7 +139,13 @@ pub(crate) fn kube_proxy(cluster: &Cluster<'_>) -> Result<()> {
             for &to in &addresses {
                 cluster.insiders().try_for_each(|client| client.reaches(to, &cluster.web))?;
             }
-            check_open(cluster, &everywhere(cluster, 30082), &cluster.web)
+            // kube-proxy translates external clients first, and masquerades them.
+            everywhere(cluster, 30082).into_iter().try_for_each(|to| {
+                cluster
+                    .insiders()
+                    .chain([&cluster.outside])
+                    .try_for_each(|client| client.reaches(to, &cluster.web))
+            })
         };
         let checked = check();
         for node in &cluster.lab.nodes {
