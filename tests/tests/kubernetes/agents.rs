@@ -52,6 +52,8 @@ fn relists(lab: &Lab) -> Result<()> {
     reaches(near, &attach(far, "third")?)?;
     let routes = near.sh("ip -6 route")?;
     ensure!(!routes.contains("fd44:0:0:2::"), "the former podCIDR is still routed: {routes}");
+    has_problems(far, &["pod_cidr_changed"])?;
+    far.sh("ip netns delete pod && ip netns delete second")?;
     has_problems(near, &[]).and(has_problems(far, &[]))
 }
 
