@@ -83,7 +83,10 @@ impl Node {
 
     /// Kills a process by its PID on this host.
     pub fn kill(&self, pid: &str) -> Result<()> {
-        self.script("kill -KILL $1 && while [ -e /proc/$1/exe ]; do sleep 0.1; done", &[pid]).map(drop)
+        // A process holds its locks until all its threads are zombies or gone.
+        let script =
+            "kill -KILL $1 && while grep -qs '^State:.[^Z]' /proc/$1/task/*/status; do sleep 0.1; done";
+        self.script(script, &[pid]).map(drop)
     }
 
     /// Translates a path on the host into one that the test can open.
