@@ -33,8 +33,8 @@ pub(super) struct UnderlayManager {
     follows_address: bool,
     /// The name of the device in `Underlay::ifindex`.
     device_name: String,
-    /// The underlay as it is in the state directory.
-    saved: Saved,
+    /// The name of the device that has the VTEP addresses. It differs for `lo` and dummy devices.
+    address_device: String,
     state_dir: PathBuf,
     /// The device's addresses at startup.
     initial_vteps: Vteps,
@@ -66,7 +66,7 @@ impl UnderlayManager {
             select,
             follows_address: config.node.vtep_is_detected,
             device_name: link.name.clone(),
-            saved: Saved { device: link.name, vtep: link.vteps.first() },
+            address_device: link.name,
             state_dir: state_dir.to_owned(),
             builtin_networks: Vec::new(),
             has_new_routes: true,
@@ -101,7 +101,7 @@ impl UnderlayManager {
         let remote = |own| state.destination_vteps(own);
         let mut found = host.underlay(&self.select, declared, self.vxlan.port, remote).await;
         if self.follows_address && matches!(found, Err(UnderlayError::AddressMissing(_))) {
-            self.select = UnderlaySelect::Device(self.saved.device.clone());
+            self.select = UnderlaySelect::Device(self.address_device.clone());
             found = host.underlay(&self.select, declared, self.vxlan.port, remote).await;
         }
         let mut underlay = found?;
@@ -128,8 +128,8 @@ impl UnderlayManager {
         if previous != Some((underlay.vteps, underlay.ifindex))
             && let Ok(link) = host.underlay_link(&self.select, Some(underlay.vteps)).await
         {
-            self.saved = Saved { device: link.name, vtep: underlay.vteps.first() };
-            self.saved.save(&self.state_dir);
+            self.address_device.clone_from(&link.name);
+            Saved { device: link.name, vtep: underlay.vteps.first() }.save(&self.state_dir);
         }
     }
 }

@@ -26,7 +26,8 @@ const FAMILY: NetfilterProtoFamily = NetfilterProtoFamily::Inet;
 pub(super) const TABLE: &str = "overlay";
 /// The subsystem that a batch addresses (`NFNL_SUBSYS_NFTABLES`).
 const NF_TABLES: u16 = 10;
-/// The chain policy (`NF_ACCEPT`).
+/// Chain policies (`NF_DROP`, `NF_ACCEPT`).
+const DROP: u32 = 0;
 const ACCEPT: u32 = 1;
 /// The table's comment.
 const TABLE_COMMENT: &str = "overlay keeps this table as it is";
@@ -34,8 +35,9 @@ const TABLE_COMMENT: &str = "overlay keeps this table as it is";
 const TABLE_FLAGS: u16 = 2;
 /// `NFT_TABLE_F_OWNER`.
 const OWNER: u32 = 2;
-/// The attribute with a chain's table.
-const CHAIN_TABLE: u16 = 1;
+/// The attributes with a chain's table and policy.
+pub(super) const CHAIN_TABLE: u16 = 1;
+const CHAIN_POLICY: u16 = 5;
 /// The attribute with the ruleset generation (`NFTA_GEN_ID`).
 const GENERATION: u16 = 1;
 /// The digest length in bytes, enough to detect a change.
@@ -145,6 +147,11 @@ pub(super) fn read() -> io::Result<Fingerprint> {
     let flags = table.iter().find_map(|table| table.get(TABLE_FLAGS));
     let dormant = flags.is_some_and(|flags| flags.last() != Some(&0));
     Ok(Fingerprint { digest: digest_of(&chains, &rules), rules: if dormant { 0 } else { rules.len() } })
+}
+
+/// Whether a chain drops the packets that no rule accepts.
+pub(super) fn has_drop_policy(chain: &Attributes) -> bool {
+    chain.get(CHAIN_POLICY) == Some(&DROP.to_be_bytes())
 }
 
 /// The chains of all tables of a family.

@@ -20,9 +20,6 @@ use super::{
 
 /// The comment that identifies our rules.
 const COMMENT: &str = "overlay: firewall.forward_rules";
-/// The attribute with a chain's policy, and its value for `NF_DROP`.
-const POLICY: u16 = 5;
-const DROP: &[u8] = &[0; 4];
 /// Attributes of a rule (`enum nft_rule_attributes`).
 const HANDLE: u16 = 3;
 const EXPRESSIONS: u16 = 4;
@@ -33,7 +30,7 @@ pub fn sync_forward_rules(devices: &[&str]) -> Result<(), FirewallError> {
     for family in [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6] {
         let chain = ChainId { family, table: "filter", name: "FORWARD" };
         if let Some(found) = none_if_missing(chain.get())? {
-            let devices = if found.get(POLICY) == Some(DROP) { devices } else { &[] };
+            let devices = if batch::has_drop_policy(&found) { devices } else { &[] };
             sync(chain, devices).map_err(FirewallError::ForwardRules)?;
         }
     }

@@ -10,14 +10,11 @@ use super::{
 };
 
 /// Attributes of a chain (`enum nft_chain_attributes`), and the number of its hook.
-const TABLE: u16 = 1;
 const NAME: u16 = 3;
 const HOOK: u16 = 4;
-const POLICY: u16 = 5;
 const HOOK_NUMBER: u16 = 1;
-/// `NF_INET_FORWARD` and `NF_DROP`.
+/// `NF_INET_FORWARD`.
 const FORWARD: &[u8] = &[0, 0, 0, 2];
-const DROP: &[u8] = &[0; 4];
 
 /// A firewall that may drop forwarded packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,10 +48,10 @@ pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
             chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(FORWARD))
         };
         for chain in chains.iter().filter(is_forward) {
-            let (table, name) = (text(chain, TABLE), text(chain, NAME));
+            let (table, name) = (text(chain, batch::CHAIN_TABLE), text(chain, NAME));
             let has_rules = || ChainId { family, table, name }.rules().is_ok_and(|rules| !rules.is_empty());
             found.extend(match (keyword, table) {
-                _ if chain.get(POLICY) != Some(DROP) && !has_rules() => None,
+                _ if !batch::has_drop_policy(chain) && !has_rules() => None,
                 ("inet", "overlay") | ("ip" | "ip6", "mangle" | "security" | "kube-proxy") => None,
                 (_, "firewalld") => Some(OtherFirewall::Firewalld),
                 ("ip" | "ip6", "filter") if name == "FORWARD" => {
