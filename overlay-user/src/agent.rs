@@ -55,6 +55,7 @@ use crate::{
     },
     path_probe::Probes,
     paths::Paths,
+    util::heap,
 };
 
 /// How often the kernel is compared with the desired state.
@@ -97,9 +98,7 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
             return Err(error);
         }
     };
-    if config.trace.sample > 0
-        && let Some(trace) = agent.reconciler.datapath.take_trace()
-    {
+    if let Some(trace) = agent.reconciler.datapath.trace() {
         tokio::spawn(trace.run());
     }
     let snooped = agent.reconciler.datapath.snoop_reader()?;
@@ -178,6 +177,7 @@ async fn run_loop(
                 let mut agent = agent.lock().await;
                 agent.audit().await;
                 notify.status(&agent.status_line());
+                heap::trim();
             }
             () = sleep(SETTLE_INTERVAL), if is_settling => agent.lock().await.advance_encryption().await,
             () = notify.due() => notify.alive(),

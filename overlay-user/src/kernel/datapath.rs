@@ -21,7 +21,7 @@ const CLONE_THRESHOLD: usize = 10_000;
 
 /// Stores the tables and forwards packets by them.
 ///
-/// No method blocks: each makes a few system calls that take microseconds.
+/// A step takes a few system calls. If it finds a map full, it also waits for the map to grow, about half a second.
 pub trait Datapath {
     /// Reads the installed tables.
     fn read(&mut self) -> Result<Tables, DatapathError>;
@@ -41,7 +41,7 @@ pub trait Datapath {
     /// Applies one step. A failed step changes nothing.
     fn apply(&mut self, op: &Op) -> Result<(), DatapathError>;
 
-    /// Applies one or more leading steps. Returns how many were applied, and the error if the next one failed.
+    /// Applies leading steps, or only makes room for them. Returns how many were applied, and the error if the next one failed.
     fn apply_some(&mut self, ops: &[Op]) -> (usize, Result<(), DatapathError>) {
         match ops.first().map(|op| self.apply(op)) {
             None => (0, Ok(())),
@@ -177,11 +177,19 @@ pub struct ProgramInfo {
 /// A datapath failure.
 #[derive(Debug, thiserror::Error)]
 pub enum DatapathError {
-    /// A map is full.
+    /// A map is full, and at its limit.
     #[error("the map {map} is full; remove entries from the cluster")]
     Full {
         /// The name of the map.
         map: &'static str,
+    },
+    /// A full map could not be replaced by a larger one.
+    #[error("the map {map} is full and could not grow: {reason}")]
+    NotGrown {
+        /// The name of the map.
+        map: &'static str,
+        /// What failed.
+        reason: String,
     },
     /// The step's device no longer exists.
     #[error("the device with index {ifindex} is gone; add its endpoint again")]
@@ -200,7 +208,7 @@ pub enum DatapathError {
         /// The ABI version of this agent.
         known: u32,
     },
-    /// A pinned map is larger than this version's.
+    /// A pinned map is larger than this version's can become.
     #[error(
         "the pinned maps/{map} holds up to {found} entries, this version's only {known}; run the version that created it, \
          or go back with `overlay upgrade --downgrade`"
@@ -210,7 +218,7 @@ pub enum DatapathError {
         map: &'static str,
         /// The capacity of the pinned map.
         found: u32,
-        /// The capacity in this version.
+        /// The limit in this version.
         known: u32,
     },
     /// Another process has locked the pin directory.

@@ -12,7 +12,7 @@ use aya::{
 };
 use overlay_common::{
     MacAddr,
-    map::{Fdb, FdbKey, MAX_SLOTS, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Slice},
+    map::{Fdb, FdbKey, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Slice},
     vxlan::Vtep,
 };
 use overlay_lab::Host;
@@ -53,7 +53,7 @@ impl Pins {
 
     /// The slots in use, among the start of each network's slice and the end of the array.
     pub(crate) fn used(&self) -> Vec<u32> {
-        let mut slots: BTreeSet<u32> = (MAX_SLOTS - SAMPLE..MAX_SLOTS).collect();
+        let mut slots: BTreeSet<u32> = (self.slots.len() - SAMPLE..self.slots.len()).collect();
         for vni in keys(&self.nets) {
             let Slice { offset, len, .. } = self.nets.get(&vni, 0).expect("an entry").slice;
             slots.extend(offset..offset + len.min(SAMPLE));

@@ -15,8 +15,12 @@ use overlay_tests::{
     support::{addresses, container, wait_for, wait_healthy},
 };
 
+use crate::footprint::Footprint;
+
 const NAME: &str = "previous release";
 const PORT: u16 = 80;
+/// More bytes than the maps of a small cluster take, and far fewer than those of the previous release.
+const SMALL_MAPS: u64 = 20 << 20;
 
 /// A downgrade loses connections, so this timeout passes.
 fn reply_timeout() -> Duration {
@@ -128,6 +132,8 @@ fn upgrade_and_downgrade(lab: &str, change_backends: bool) {
     let busy = open_busy(&mut site);
     let mut groups = open_idle(&mut site, 2000, change_backends);
     let lost = roll(&mut site, busy, &current, false);
+    let footprint = Footprint::of(&site.lab.hosts[0]);
+    assert!(footprint.maps < SMALL_MAPS, "the maps have not shrunk: {footprint}");
     assert_ne!(abi(&site), previous_abi, "control: the ABI differs");
     let lost = count_lost(&format!("upgrade with {backends}"), &mut groups, lost);
     assert!(lost.is_empty(), "{} are lost: {:#?}", lost.len(), &lost[..lost.len().min(8)]);

@@ -6,14 +6,18 @@
 //! one complete set. Finally the two sets are exchanged and the old one is removed.
 
 mod batch;
+mod capacities;
 mod clsact;
 mod codec;
 mod connections;
+mod counters;
 #[cfg(feature = "decoders")]
 pub mod decoders;
+mod demand;
 mod errors;
 mod fdb;
 mod grace;
+mod growth;
 mod hooks;
 mod layouts;
 mod link;
@@ -44,8 +48,10 @@ use std::{
 
 use self::{
     connections::{Migration, Sweeper},
+    counters::CounterCopy,
     errors::{failed, unsupported},
     grace::Freed,
+    growth::Refusals,
     maps::Maps,
     meta::Found,
     pins::{Pins, Set},
@@ -99,6 +105,9 @@ pub struct Bpf {
     trace: Option<TraceReader>,
     /// The copy of the active set's connections, if the staged set cannot share them.
     migration: Option<Migration>,
+    /// The copy of the active set's counters, while maps are staged.
+    counter_copy: CounterCopy,
+    refusals: Refusals,
     /// `None` while maps are staged.
     sweeper: Option<Sweeper>,
     freed: Freed,
@@ -126,7 +135,7 @@ impl Bpf {
         };
         tracing::debug!(?found, "inspected the pins");
         let trace = if stage == Stage::Committed {
-            pins.clear_next()?;
+            growth::undo(&pins, stage)?;
             None
         } else {
             let trace = stage_next(&pins, stage.maps(), &options)?;
@@ -148,6 +157,8 @@ impl Bpf {
             options,
             trace,
             migration,
+            counter_copy: CounterCopy::default(),
+            refusals: Refusals::default(),
             sweeper: None,
             freed,
         };
@@ -170,15 +181,16 @@ impl Bpf {
         Ok(())
     }
 
-    /// Copies the active set's connections, unless the staged set shares them.
-    fn copy_connections(&mut self) -> Result<(), DatapathError> {
+    /// Copies what the active set's programs have written, unless the staged set shares it.
+    fn copy_state(&mut self) -> Result<(), DatapathError> {
         let active = self.pins.maps(Set::Current);
+        self.counter_copy.copy(&active, &mut self.maps)?;
         self.migration.as_mut().map_or(Ok(()), |migration| migration.copy(&active, &self.maps.connections))
     }
 
-    /// Takes the trace reader, if the programs were loaded with tracing.
-    pub fn take_trace(&mut self) -> Option<TraceReader> {
-        self.trace.take()
+    /// The trace reader, if the programs were loaded with tracing.
+    pub fn trace(&self) -> Option<TraceReader> {
+        self.trace.clone()
     }
 
     /// Reads the counters other than drops.
@@ -188,23 +200,16 @@ impl Bpf {
 
     /// The hooks that run this set's programs. Any other hook has yet to be swapped.
     fn current_hooks(&self) -> Result<BTreeSet<Hook>, DatapathError> {
-        let progs = self.pins.progs(self.stage.progs());
-        let ids: BTreeMap<Program, u32> = hooks::PROGRAMS
-            .into_iter()
-            .filter_map(|program| Some((program, meta::id(&progs, program)?)))
-            .collect();
-        let installed = hooks::installed(&self.pins)?.into_iter();
-        let current = |(hook, at): &(Hook, (u32, AttachMode))| {
-            ids.get(&hook.program)
-                .is_some_and(|id| *at == (*id, self.options.attach_mode.for_program(hook.program)))
-        };
-        Ok(installed.filter(current).map(|(hook, _)| hook).collect())
+        let running = hooks::running(&self.pins, &self.pins.progs(self.stage.progs()))?.into_iter();
+        let current =
+            running.filter(|(hook, mode)| *mode == self.options.attach_mode.for_program(hook.program));
+        Ok(current.map(|(hook, _)| hook).collect())
     }
 
     fn attach(&mut self, hook: Hook) -> Result<(), DatapathError> {
         let first = if let Stage::All { complete: whole, untouched: true } = self.stage {
             self.maps.copy_counters(&self.pins.maps(Set::Current))?;
-            self.copy_connections()?;
+            self.copy_state()?;
             self.stage = Stage::All { complete: whole, untouched: false };
             failpoint("filled");
             true
@@ -280,26 +285,13 @@ impl Datapath for Bpf {
     }
 
     fn apply(&mut self, op: &Op) -> Result<(), DatapathError> {
-        if let Op::Attach(hook) = op {
-            self.attach(*hook)
-        } else if let Op::Detach(hook) = op {
-            hooks::detach(&self.pins, *hook)
-        } else {
-            self.write(op)
-        }
+        self.try_all(std::slice::from_ref(op)).1
     }
 
     fn apply_some(&mut self, ops: &[Op]) -> (usize, Result<(), DatapathError>) {
-        match ops {
-            [first @ Op::SetFdb(..), Op::SetFdb(..), ..] => self.write_batch(first, |maps| maps.set_fdb(ops)),
-            [first @ Op::SetNeigh(..), Op::SetNeigh(..), ..] => {
-                self.write_batch(first, |maps| maps.set_neigh(ops))
-            }
-            [] => (0, Ok(())),
-            [op, ..] => match self.apply(op) {
-                Ok(()) => (1, Ok(())),
-                Err(error) => (0, Err(error)),
-            },
+        match self.apply_leading(ops) {
+            (done, Err(DatapathError::Full { map })) => (done, self.make_room(map, &ops[done..])),
+            applied => applied,
         }
     }
 
@@ -350,7 +342,7 @@ impl Datapath for Bpf {
         if let Some(hook) = desired.hooks.difference(&self.current_hooks()?).next() {
             return Err(DatapathError::NotSwapped { program: hook.program.name(), ifindex: hook.ifindex });
         }
-        self.copy_connections()?;
+        self.copy_state()?;
         // Detach hooks that are no longer desired. Their tables are removed with the old set.
         for hook in hooks::installed(&self.pins)?.into_keys().filter(|hook| !desired.hooks.contains(hook)) {
             hooks::detach(&self.pins, hook)?;
@@ -358,7 +350,7 @@ impl Datapath for Bpf {
         let maps = self.pins.maps(Set::Current);
         if let Stage::All { .. } = self.stage {
             self.pins.exchange_maps()?;
-            self.migration = None;
+            (self.migration, self.counter_copy) = (None, CounterCopy::default());
             failpoint("renamed");
         } else {
             meta::begin(&maps)?;

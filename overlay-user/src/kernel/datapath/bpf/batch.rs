@@ -4,11 +4,12 @@
 use std::{
     io,
     os::fd::{AsFd as _, AsRawFd as _},
+    path::Path,
 };
 
 use aya::{
     Pod,
-    maps::{HashMap, IterableMap as _, MapData},
+    maps::{HashMap, IterableMap as _, MapData, MapType},
 };
 
 use super::syscall::bpf;
@@ -41,7 +42,20 @@ pub(super) fn update<K: Pod, V: Pod>(
     keys: &[K],
     values: &[V],
 ) -> (usize, io::Result<()>) {
-    let count = keys.len().min(values.len()).min(ENTRIES);
+    // SAFETY: aya found the map's keys and values to have these sizes.
+    unsafe { update_entries(map.map(), keys, values, keys.len().min(values.len()).min(ENTRIES)) }
+}
+
+/// Sets `count` entries.
+///
+/// # Safety
+/// The slices must hold that many keys and values of the map's sizes.
+unsafe fn update_entries<K, V>(
+    map: &MapData,
+    keys: &[K],
+    values: &[V],
+    count: usize,
+) -> (usize, io::Result<()>) {
     let mut batch = Batch {
         keys: keys.as_ptr() as u64,
         values: values.as_ptr() as u64,
@@ -49,7 +63,7 @@ pub(super) fn update<K: Pod, V: Pod>(
         map_fd: fd(map),
         ..Batch::default()
     };
-    // SAFETY: `keys` and `values` are live and hold `count` elements of the sizes that aya found the map to have.
+    // SAFETY: `keys` and `values` are live and hold `count` elements of the map's sizes.
     let result = unsafe { bpf(UPDATE, &mut batch) };
     // A call that fails before the first entry leaves the count unchanged.
     let done = if result.is_ok() { count } else { (batch.count as usize).min(count) };
@@ -83,6 +97,20 @@ impl Cursor {
         &mut self,
         map: &HashMap<MapData, K, V>,
     ) -> io::Result<Option<Vec<(K, V)>>> {
+        // SAFETY: it is a hash map, and aya found its keys and values to have these sizes.
+        let batch = unsafe { self.next_entries::<K, V>(map.map(), [1, 1]) }?;
+        Ok(batch.map(|(keys, values)| keys.into_iter().zip(values).collect()))
+    }
+
+    /// Reads the next keys and values.
+    ///
+    /// # Safety
+    /// The map must be a hash map or an array, with keys of `key_len` times `K` and values of `value_len` times `V`.
+    unsafe fn next_entries<K: Pod, V: Pod>(
+        &mut self,
+        map: &MapData,
+        [key_len, value_len]: [usize; 2],
+    ) -> io::Result<Option<(Vec<K>, Vec<V>)>> {
         let mut capacity = ENTRIES;
         loop {
             let in_batch = match &*self {
@@ -91,7 +119,7 @@ impl Cursor {
                 Self::End => return Ok(None),
             };
             let (mut keys, mut values) =
-                (Vec::<K>::with_capacity(capacity), Vec::<V>::with_capacity(capacity));
+                (Vec::<K>::with_capacity(capacity * key_len), Vec::<V>::with_capacity(capacity * value_len));
             let mut next = 0_u32;
             let mut batch = Batch {
                 in_batch,
@@ -102,7 +130,7 @@ impl Cursor {
                 map_fd: fd(map),
                 ..Batch::default()
             };
-            // SAFETY: both buffers hold `capacity` elements of the map's sizes, and a hash map's cursor is four bytes.
+            // SAFETY: both buffers hold `capacity` elements of the map's sizes, and the cursor is four bytes.
             *self = match unsafe { bpf(LOOKUP, &mut batch) } {
                 Ok(_) => Self::At(next),
                 Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Self::End,
@@ -115,14 +143,62 @@ impl Cursor {
             };
             let count = (batch.count as usize).min(capacity);
             // SAFETY: the kernel has written the first `count` keys.
-            unsafe { keys.set_len(count) };
+            unsafe { keys.set_len(count * key_len) };
             // SAFETY: the kernel has written the first `count` values.
-            unsafe { values.set_len(count) };
-            return Ok(Some(keys.into_iter().zip(values).collect()));
+            unsafe { values.set_len(count * value_len) };
+            return Ok(Some((keys, values)));
         }
     }
 }
 
-fn fd<K: Pod, V: Pod>(map: &HashMap<MapData, K, V>) -> u32 {
-    map.map().fd().as_fd().as_raw_fd().cast_unsigned()
+/// A hash map or an array, with its entries as bytes.
+pub(super) struct RawMap {
+    map: MapData,
+    /// The sizes of a key and of a value.
+    sizes: [usize; 2],
+}
+
+impl RawMap {
+    /// Opens a pinned map.
+    pub(super) fn open(pin: &Path) -> io::Result<Self> {
+        let map = MapData::from_pin(pin).map_err(io::Error::other)?;
+        let info = map.info().map_err(io::Error::other)?;
+        if !matches!(info.map_type(), Ok(MapType::Hash | MapType::Array)) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        Ok(Self { map, sizes: [info.key_size() as usize, info.value_size() as usize] })
+    }
+
+    /// Visits each batch of keys and values, with its number of entries.
+    fn for_each(&self, mut visit: impl FnMut(&[u8], &[u8], usize) -> io::Result<()>) -> io::Result<()> {
+        let mut cursor = Cursor::default();
+        // SAFETY: `open` has checked the type and read the sizes.
+        while let Some((keys, values)) = unsafe { cursor.next_entries(&self.map, self.sizes) }? {
+            visit(&keys, &values, keys.len() / self.sizes[0])?;
+        }
+        Ok(())
+    }
+
+    /// Counts the entries.
+    pub(super) fn count(&self) -> io::Result<u32> {
+        let mut total = 0;
+        self.for_each(|_, _, count| {
+            total += count as u32;
+            Ok(())
+        })?;
+        Ok(total)
+    }
+
+    /// Copies all entries to a map with the same key and value.
+    pub(super) fn copy_to(&self, other: &Self) -> io::Result<()> {
+        if self.sizes != other.sizes {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        // SAFETY: a batch has `count` keys and values, and both maps have the same sizes.
+        self.for_each(|keys, values, count| unsafe { update_entries(&other.map, keys, values, count) }.1)
+    }
+}
+
+fn fd(map: &MapData) -> u32 {
+    map.fd().as_fd().as_raw_fd().cast_unsigned()
 }

@@ -70,7 +70,7 @@ pub(super) fn attach_at(
     let created = match qdisc_add_clsact(device) {
         Ok(()) => true,
         // The qdisc already exists. If it does not, adding the filter fails below.
-        Err(_) => siblings(path, device).iter().any(|marker| is_created(marker)),
+        Err(_) => !is_marker(path) && siblings(path, device).iter().any(|marker| is_created(marker)),
     };
     let (priority, handle, side) = (priority(hook.program), TcHandle::from(HANDLE), direction(hook.program));
     let id = if program_at(hook.program, hook.ifindex)?.is_some() {

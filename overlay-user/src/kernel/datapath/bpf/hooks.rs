@@ -16,7 +16,7 @@ use aya::{
 use super::{
     clsact,
     errors::{attach, failed},
-    link, netkit,
+    link, meta, netkit,
     pins::Pins,
     tcx, xdp,
 };
@@ -107,6 +107,13 @@ pub(super) fn installed(pins: &Pins) -> Result<BTreeMap<Hook, (u32, AttachMode)>
         }
     }
     Ok(hooks)
+}
+
+/// The hooks that run one of the programs pinned in `progs`, each with its attach mode.
+pub(super) fn running(pins: &Pins, progs: &Path) -> Result<Vec<(Hook, AttachMode)>, DatapathError> {
+    let ids: Vec<u32> = PROGRAMS.into_iter().filter_map(|program| meta::id(progs, program)).collect();
+    let hooks = installed(pins)?.into_iter().filter(|(_, (id, _))| ids.contains(id));
+    Ok(hooks.map(|(hook, (_, mode))| (hook, mode)).collect())
 }
 
 /// Removes the pins of stale links: the link was detached, or its device was deleted or replaced by one of the same

@@ -1,6 +1,11 @@
 //! Loads the BPF object and pins its maps and programs.
 
-use std::{path::Path, time::Duration};
+use std::{
+    mem,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use aya::{
     Ebpf, EbpfLoader, include_bytes_aligned,
@@ -9,7 +14,9 @@ use aya::{
 use aya_log::EbpfLogger;
 
 use super::{
-    OpenOptions, connections,
+    OpenOptions,
+    capacities::Capacities,
+    connections,
     errors::{refused_by_kernel, unsupported},
     hooks::PROGRAMS,
     layouts::LAYOUTS,
@@ -51,18 +58,21 @@ pub fn constants(trace_sample: u32) -> [(&'static str, u32); 3] {
 /// The program that transmits the agent's frames.
 const SENDER: &str = "send";
 
-/// Loads the object over the maps pinned in `maps`, creating missing ones, and pins the programs in `progs`, which must
-/// be empty. Returns a trace reader if tracing is enabled.
+/// Loads the object over the maps pinned in `maps`, creating missing ones with these capacities, and pins the programs
+/// in `progs`, which must be empty. Returns a trace reader if tracing is enabled.
 pub(super) fn load(
     maps: &Path,
     progs: &Path,
     options: &OpenOptions,
+    capacities: &Capacities,
 ) -> Result<Option<TraceReader>, DatapathError> {
     let mut loader = EbpfLoader::new();
-    for layout in &LAYOUTS {
+    // The programs use no kernel types, so the kernel's BTF is freed before the maps are created.
+    loader.btf(None);
+    for layout in LAYOUTS {
         loader.map_pin_path(layout.0, maps.join(layout.0));
     }
-    for (name, capacity) in connections::capacities(&options.connections) {
+    for (name, capacity) in capacities.iter().chain(connections::capacities(&options.connections)) {
         loader.map_max_entries(name, capacity);
     }
     let constants = constants(options.trace_sample);
@@ -169,20 +179,33 @@ where
 }
 
 /// Forwards the programs' trace records to the log.
-pub struct TraceReader(EbpfLogger<&'static dyn log::Log>);
+#[derive(Clone)]
+pub struct TraceReader(Arc<Mutex<Logger>>);
+
+type Logger = EbpfLogger<&'static dyn log::Log>;
 
 impl TraceReader {
     fn new(ebpf: &mut Ebpf) -> Option<Self> {
-        EbpfLogger::init(ebpf).ok().map(Self)
+        EbpfLogger::init(ebpf).ok().map(|logger| Self(Arc::new(Mutex::new(logger))))
+    }
+
+    fn logger(&self) -> MutexGuard<'_, Logger> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Continues with the records of newer programs, which have their own ring buffer.
+    pub(super) fn switch_to(&self, newer: &Self) {
+        self.logger().flush();
+        mem::swap(&mut *self.logger(), &mut *newer.logger());
     }
 
     /// Reads for as long as the agent runs.
-    pub async fn run(mut self) {
+    pub async fn run(self) {
         // Polling is enough: sampled traces are for debugging, and the ring holds hundreds of records.
         let mut tick = tokio::time::interval(Duration::from_millis(100));
         loop {
             tick.tick().await;
-            self.0.flush();
+            self.logger().flush();
         }
     }
 }

@@ -18,7 +18,9 @@ use overlay_common::{
 };
 
 use super::{
-    batch, codec,
+    batch,
+    capacities::Capacities,
+    codec,
     connections::ConnectionTable,
     errors::{full_or_failed, on_map, refused},
     multicast::Groups,
@@ -52,6 +54,7 @@ pub(super) struct Maps {
     pub(super) connections: ConnectionTable,
     pub(super) routes: Routes,
     pub(super) groups: Groups,
+    pub(super) capacities: Capacities,
     /// This node as it was last written.
     pub(super) known_node: Option<NodeEntry>,
     /// The networks as they were last written.
@@ -85,6 +88,7 @@ impl Maps {
             connections: ConnectionTable::open(dir)?,
             routes: open(dir, "ROUTES", Map::LpmTrie)?,
             groups: Groups::new(open(dir, "MCAST_GROUPS", Map::HashMap)?),
+            capacities: Capacities::read(dir)?,
             known_node: None,
             known_nets: BTreeMap::new(),
             slices: Slices::default(),
@@ -129,7 +133,8 @@ impl Maps {
                 | Op::SetRoute(..)
                 | Op::DelRoute(..)
         );
-        if embeds_slice && result.is_err() {
+        // A full map refuses only new keys, so no entry keeps an outdated slice.
+        if embeds_slice && result.as_ref().is_err_and(|error| !matches!(error, DatapathError::Full { .. })) {
             self.slices.freeze();
         }
         result
@@ -197,14 +202,8 @@ impl Maps {
         Ok(counts)
     }
 
-    /// Copies the counters from another set's maps, as far as their layouts match.
+    /// Copies `COUNTERS` from another set, as far as the layouts match.
     pub(super) fn copy_counters(&mut self, from: &Path) -> Result<(), DatapathError> {
-        if let Ok(drops) = open::<PerCpuHashMap<_, DropKey, u64>>(from, "DROPS", Map::PerCpuHashMap) {
-            for entry in &drops {
-                let (key, values) = entry.map_err(on_map("DROPS"))?;
-                self.drops.insert(key, values, ANY).map_err(full_or_failed("DROPS"))?;
-            }
-        }
         if let Ok(counters) = open::<PerCpuArray<_, u64>>(from, "COUNTERS", Map::PerCpuArray) {
             for counter in Counter::ALL {
                 // The other version may have fewer counters.

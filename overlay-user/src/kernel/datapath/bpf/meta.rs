@@ -90,7 +90,7 @@ fn reject_newer(meta: Option<&Meta>, fits: &[Fit]) -> Result<(), DatapathError> 
     }
     for (layout, fit) in LAYOUTS.iter().zip(fits) {
         if let Fit::Larger(found) = *fit {
-            return Err(DatapathError::Shrunk { map: layout.0, found, known: layout.4 });
+            return Err(DatapathError::Shrunk { map: layout.0, found, known: *layout.capacities().end() });
         }
     }
     Ok(())

@@ -18,13 +18,21 @@ use super::{
 };
 use crate::{kernel::datapath::DatapathError, tables::Net};
 
+/// The first address of the subnet that a network's slice covers, and the number of its addresses.
+pub(super) fn addresses(net: &Net) -> Option<(u32, u32)> {
+    let subnet = net.subnet?;
+    Some((subnet.network().into(), 1_u32.checked_shl(u32::from(32 - subnet.prefix_len()))?))
+}
+
 impl Maps {
     /// Loads the existing networks. One with an invalid slice is skipped, so that it gets set again.
     pub(super) fn load_nets(&mut self) -> Result<(), DatapathError> {
         let mut nets = entries(&self.nets, "NETS")?;
         nets.sort_unstable_by_key(|(vni, _)| *vni);
         for (vni, net) in nets {
-            if self.slices.claim(&net.slice) {
+            if net.slice.offset.saturating_add(net.slice.len) <= self.slots.len()
+                && self.slices.claim(&net.slice)
+            {
                 self.known_nets.insert(vni, net);
             }
         }
@@ -51,7 +59,7 @@ impl Maps {
     /// from their network's, and `read` treats those as missing.
     pub(super) fn set_net(&mut self, vni: Vni, net: &Net) -> Result<(), DatapathError> {
         let known = self.known_nets.get(&vni.get()).copied();
-        let slice = known.map_or_else(|| self.allocate_slice(net), |known| known.slice);
+        let slice = known.map_or_else(|| self.allocate_slice(net), |known| Ok(known.slice))?;
         let value = codec::net(net, slice);
         let written = self.write_net(vni, known, value);
         match written {
@@ -74,21 +82,23 @@ impl Maps {
     }
 
     /// Allocates an empty slice that no program still uses. Returns `Slice::NONE` if the subnet is too large or the
-    /// array is full; the network then uses the hash map.
-    fn allocate_slice(&mut self, net: &Net) -> Slice {
-        let Some(subnet) = net.subnet else { return Slice::NONE };
-        let len = 1_u32.checked_shl(u32::from(32 - subnet.prefix_len())).unwrap_or(u32::MAX);
-        let Some(slice) = self.slices.allocate(subnet.network().into(), len) else { return Slice::NONE };
+    /// array would be full even at its limit; the network then uses the hash map.
+    fn allocate_slice(&mut self, net: &Net) -> Result<Slice, DatapathError> {
+        let Some((base, len)) = addresses(net) else { return Ok(Slice::NONE) };
+        if self.slices.first_fit(len).is_some_and(|offset| offset + len > self.slots.len()) {
+            return Err(DatapathError::Full { map: "FDB_V4" });
+        }
+        let Some(slice) = self.slices.allocate(base, len) else { return Ok(Slice::NONE) };
         if self.slices.was_freed(&slice) {
             if let Err(error) = grace::wait_for_programs() {
                 // The slice stays reserved, because we cannot know when it is safe to reuse.
                 tracing::debug!(%error, "cannot wait for programs; a network gets no FDB_V4 slice");
-                return Slice::NONE;
+                return Ok(Slice::NONE);
             }
             self.slices.end_grace_period();
         }
         self.clear(&slice);
-        slice
+        Ok(slice)
     }
 
     /// Empties the slots of a slice.

@@ -11,7 +11,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use super::{errors::failed, hooks};
 use crate::{
     kernel::datapath::DatapathError,
-    util::{dir_lock, files::ignore_missing},
+    util::{dir_lock, failpoint::failpoint, files::ignore_missing},
 };
 
 /// The name prefix of directories that hold unusable pins.
@@ -19,13 +19,15 @@ const ASIDE: &str = "unreadable-";
 /// Maximum number of such directories.
 const MAX_ASIDE: u32 = 100;
 
-/// The active or the staged set of maps and programs.
+/// A set of maps and programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Set {
     /// `maps/` and `progs/`.
     Current,
     /// `next/maps/` and `next/progs/`.
     Next,
+    /// The set that a growth builds, in `next/larger/`.
+    Larger,
 }
 
 /// A locked pin directory.
@@ -49,11 +51,12 @@ impl Pins {
     /// Takes the lock for swapping programs while a running agent holds the directory lock.
     pub(super) fn lock_for_swap(root: &Path) -> Result<Self, DatapathError> {
         Self::create_root(root)?;
-        let links = root.join("links");
-        match lock(&links)? {
-            Some(lock) => Ok(Self { root: root.into(), _lock: lock }),
-            None => Err(DatapathError::Locked { dir: links.clone(), pid: dir_lock::holder(&links) }),
-        }
+        Ok(Self { root: root.into(), _lock: lock_links(root)? })
+    }
+
+    /// Keeps other processes from swapping programs until the result is dropped.
+    pub(super) fn exclude_swaps(&self) -> Result<OwnedFd, DatapathError> {
+        lock_links(&self.root)
     }
 
     fn create_root(root: &Path) -> Result<(), DatapathError> {
@@ -76,6 +79,7 @@ impl Pins {
         match set {
             Set::Current => self.root.clone(),
             Set::Next => self.root.join("next"),
+            Set::Larger => self.root.join("next/larger"),
         }
     }
 
@@ -90,6 +94,11 @@ impl Pins {
     /// Removes the leftovers of a swap. No attached program depends on those pins.
     pub(super) fn clear_next(&self) -> Result<(), DatapathError> {
         ignore_missing(fs::remove_dir_all(self.set(Set::Next))).map_err(failed("use the pin directory"))
+    }
+
+    /// Removes the leftovers of a growth.
+    pub(super) fn clear_larger(&self) -> Result<(), DatapathError> {
+        ignore_missing(fs::remove_dir_all(self.set(Set::Larger))).map_err(failed("use the pin directory"))
     }
 
     /// Removes the directories if they are empty.
@@ -108,6 +117,15 @@ impl Pins {
     /// Exchanges the staged programs with the active ones.
     pub(super) fn exchange_progs(&self) -> Result<(), DatapathError> {
         exchange(&self.progs(Set::Next), &self.progs(Set::Current))
+    }
+
+    /// Exchanges the maps and programs of a growth with those of these sets.
+    pub(super) fn exchange_larger(&self, maps: Set, progs: Set) -> Result<(), DatapathError> {
+        let exchange_maps = || exchange(&self.maps(Set::Larger), &self.maps(maps));
+        exchange_maps()?;
+        failpoint("growth-renamed-one");
+        exchange(&self.progs(Set::Larger), &self.progs(progs))
+            .or_else(|error| exchange_maps().and(Err(error)))
     }
 
     /// Renames `next/` to an unused name, and returns the new path.
@@ -161,6 +179,11 @@ pub fn uninstall(root: &Path) -> Result<(), DatapathError> {
     };
     drop(pins);
     result.map_err(removed)
+}
+
+fn lock_links(root: &Path) -> Result<OwnedFd, DatapathError> {
+    let dir = root.join("links");
+    lock(&dir)?.ok_or_else(|| DatapathError::Locked { pid: dir_lock::holder(&dir), dir })
 }
 
 fn lock(dir: &Path) -> Result<Option<OwnedFd>, DatapathError> {

@@ -10,8 +10,7 @@ use aya::maps::lpm_trie::Key;
 use overlay_common::{
     MacAddr, Vni,
     map::{
-        self, BackendKey, FdbKey, GroupKey, MAX_VTEPS, Member, MemberKey, Neigh, NeighKey, RouteKey,
-        ServingKey, VipKey,
+        self, BackendKey, FdbKey, GroupKey, Member, MemberKey, Neigh, NeighKey, RouteKey, ServingKey, VipKey,
     },
     vxlan,
 };
@@ -94,7 +93,7 @@ impl Maps {
                 Ok(_) | Err(_) => unreadable.push(Unreadable::Member(key)),
             }
         }
-        for index in 0..MAX_VTEPS {
+        for index in 0..self.vteps.len() {
             let vtep = self.vtep_at(index)?;
             let addr = vtep.addr.to_ip();
             if self.vtep_indices.get(&addr) == Some(&index) {
@@ -173,6 +172,8 @@ impl Maps {
         entries: Vec<Unreadable>,
     ) -> Result<Vec<(&'static str, String)>, DatapathError> {
         let mut removed = Vec::new();
+        // The entries of services that are still invalid, once they have been read.
+        let mut strays = None;
         for entry in entries {
             let found = match entry {
                 Unreadable::Net(vni) => self.remove_net(vni)?,
@@ -183,7 +184,7 @@ impl Maps {
                 Unreadable::Slot { vni, slot } => self.remove_slot(vni, slot),
                 Unreadable::Port(ifindex) => self.remove_port(ifindex)?,
                 Unreadable::Vip(_) | Unreadable::Backend(_) | Unreadable::Serving(_) => {
-                    self.services.remove_stray(entry)?
+                    self.services.remove_stray(entry, &mut strays)?
                 }
                 Unreadable::Route { prefix, key } => self.remove_route(&Key::new(prefix, key))?,
                 Unreadable::Listener(key) => self.remove_listener(key)?,

@@ -29,17 +29,21 @@ use crate::{
     tables::Vip,
 };
 
-/// The map that counts the flows of each backend. Sets share it.
+/// The map that counts the flows of each backend.
 pub(super) const FLOW_COUNTS: &str = "BACKEND_FLOWS";
+
+type FlowCounts = PerCpuHashMap<MapData, BackendCounterKey, u64>;
 
 /// The maps of services.
 pub(super) struct Services {
     vips: HashMap<MapData, VipKey, map::Vip>,
     backends: HashMap<MapData, BackendKey, Backend>,
     serving: HashMap<MapData, ServingKey, Serving>,
-    flow_counts: PerCpuHashMap<MapData, BackendCounterKey, u64>,
+    flow_counts: FlowCounts,
     /// The entries of each VIP as they were last read or written; `None` while that is not known.
     installed: Option<BTreeMap<(u32, IpAddr), Vec<Entry>>>,
+    /// The VIPs that a failed step may have written in part. `installed` lacks them until the next read.
+    incomplete: BTreeSet<(u32, IpAddr)>,
 }
 
 impl Maps {
@@ -66,6 +70,7 @@ impl Services {
             serving: open(dir, "SERVING", Map::HashMap)?,
             flow_counts: open(dir, FLOW_COUNTS, Map::PerCpuHashMap)?,
             installed: None,
+            incomplete: BTreeSet::new(),
         })
     }
 
@@ -113,17 +118,21 @@ impl Services {
         unreadable.extend(backends.into_values().map(|(key, _)| Unreadable::Backend(key)));
         unreadable.extend(serving.into_values().flatten().map(|(key, _)| Unreadable::Serving(key)));
         self.installed = Some(installed);
+        self.incomplete.clear();
         Ok(vips)
     }
 
-    /// Removes an entry that belongs to no VIP, unless it has become valid since.
+    /// Removes an entry that belongs to no VIP, unless it has become valid since. `strays` keeps the result of a read
+    /// for the next call.
     pub(super) fn remove_stray(
         &mut self,
         entry: Unreadable,
+        strays: &mut Option<Vec<Unreadable>>,
     ) -> Result<Option<(&'static str, String)>, DatapathError> {
-        let mut stray = Vec::new();
-        self.read(&mut stray)?;
-        if !stray.contains(&entry) {
+        if strays.is_none() {
+            self.read(strays.insert(Vec::new()))?;
+        }
+        if !strays.as_ref().is_some_and(|strays| strays.contains(&entry)) {
             return Ok(None);
         }
         self.installed = None;
@@ -141,12 +150,11 @@ impl Services {
 
     /// Replaces the entries of a VIP.
     fn replace(&mut self, vni: u32, ip: IpAddr, now: Vec<Entry>) -> Result<(), DatapathError> {
-        if self.installed.is_none() {
+        if self.installed.is_none() || self.incomplete.contains(&(vni, ip)) {
             self.read(&mut Vec::new())?;
         }
-        // After a failure it stays unknown what is installed.
-        let mut installed = self.installed.take().unwrap_or_default();
-        let mut before = installed.remove(&(vni, ip)).unwrap_or_default();
+        let mut before = self.installed.get_or_insert_default().remove(&(vni, ip)).unwrap_or_default();
+        self.incomplete.insert((vni, ip));
         for new in &now {
             self.write(new, before.iter().find(|old| old.key == new.key))?;
         }
@@ -164,9 +172,9 @@ impl Services {
             ignore_missing(FLOW_COUNTS, self.flow_counts.remove(&key))?;
         }
         if !now.is_empty() {
-            installed.insert((vni, ip), now);
+            self.installed.get_or_insert_default().insert((vni, ip), now);
         }
-        self.installed = Some(installed);
+        self.incomplete.remove(&(vni, ip));
         Ok(())
     }
 
@@ -200,6 +208,15 @@ impl Services {
             remove(&mut self.serving, "SERVING", old.serving_key(*at))?;
         }
         Ok(())
+    }
+
+    /// The map of flow counters, and a test of whether a counter's VIP may exist.
+    pub(super) fn flow_counts(&mut self) -> (&mut FlowCounts, impl Fn(&BackendCounterKey) -> bool) {
+        let installed = self.installed.as_ref();
+        let exists = move |key: &BackendCounterKey| {
+            installed.is_none_or(|installed| installed.contains_key(&(key.vni, key.vip.to_ip())))
+        };
+        (&mut self.flow_counts, exists)
     }
 
     /// The number of flows from this node's containers that each backend received.

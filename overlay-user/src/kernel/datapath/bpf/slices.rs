@@ -18,6 +18,13 @@ pub(super) struct Slices {
 impl Slices {
     /// Allocates the first free range of `len` slots. Use `was_freed` to check whether a program may still use it.
     pub(super) fn allocate(&mut self, base: u32, len: u32) -> Option<Slice> {
+        let offset = self.first_fit(len)?;
+        self.allocated.insert((offset, offset + len));
+        Some(Slice { base, len, offset })
+    }
+
+    /// The start of the first free range of `len` slots, in an array that has grown to its limit.
+    pub(super) fn first_fit(&self, len: u32) -> Option<u32> {
         if len == 0 || len > MAX_SLICE {
             return None;
         }
@@ -28,11 +35,12 @@ impl Slices {
             }
             offset = offset.max(*end);
         }
-        if offset + len > MAX_SLOTS {
-            return None;
-        }
-        self.allocated.insert((offset, offset + len));
-        Some(Slice { base, len, offset })
+        (offset + len <= MAX_SLOTS).then_some(offset)
+    }
+
+    /// The slot after the last one in use.
+    pub(super) fn end(&self) -> u32 {
+        self.allocated.iter().map(|(_, end)| *end).max().unwrap_or(0)
     }
 
     /// Claims the range of an existing slice. Returns whether the range is valid and was free.

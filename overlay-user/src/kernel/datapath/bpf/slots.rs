@@ -10,7 +10,7 @@ use std::{
 };
 
 use aya::maps::MapData;
-use overlay_common::map::{Fdb, MAX_SLOTS, Slice};
+use overlay_common::map::{Fdb, Slice};
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 use super::errors::{on_map, refused};
@@ -18,12 +18,10 @@ use crate::kernel::datapath::DatapathError;
 
 /// The name of the map.
 const NAME: &str = "FDB_V4";
-/// The size of the array in bytes.
-const BYTES: usize = MAX_SLOTS as usize * size_of::<AtomicU64>();
 
 /// The slots of a pinned `FDB_V4`.
 pub(super) struct Slots {
-    words: NonNull<[AtomicU64; MAX_SLOTS as usize]>,
+    words: NonNull<[AtomicU64]>,
 }
 
 // SAFETY: the mapping belongs to the process, and every access to it is atomic.
@@ -35,13 +33,21 @@ impl Slots {
     /// Maps the array that is pinned in a directory.
     pub(super) fn open(dir: &Path) -> Result<Self, DatapathError> {
         let map = MapData::from_pin(dir.join(NAME)).map_err(on_map(NAME))?;
+        let len = map.info().map_err(on_map(NAME))?.max_entries() as usize;
         let (access, shared) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
         // SAFETY: the kernel picks an unused address, and rejects a length beyond the map's size (`array_map_mmap`).
         // The mapping keeps the map alive.
-        let address = unsafe { mmap(ptr::null_mut(), BYTES, access, shared, map.fd().as_fd(), 0) };
+        let address = unsafe {
+            mmap(ptr::null_mut(), len * size_of::<AtomicU64>(), access, shared, map.fd().as_fd(), 0)
+        };
         let address = address.map_err(|errno| refused(NAME)(errno.into()))?;
         let words = NonNull::new(address.cast()).ok_or_else(|| refused(NAME)(io::ErrorKind::Other.into()))?;
-        Ok(Self { words })
+        Ok(Self { words: NonNull::slice_from_raw_parts(words, len) })
+    }
+
+    /// The number of slots.
+    pub(super) const fn len(&self) -> u32 {
+        self.words.len() as u32
     }
 
     fn words(&self) -> &[AtomicU64] {
@@ -72,7 +78,7 @@ impl Slots {
 impl Drop for Slots {
     fn drop(&mut self) {
         // SAFETY: nothing refers to the mapping any more: references to words do not outlive `self`.
-        if let Err(errno) = unsafe { munmap(self.words.as_ptr().cast(), BYTES) } {
+        if let Err(errno) = unsafe { munmap(self.words.as_ptr().cast(), size_of_val(self.words())) } {
             tracing::warn!(%errno, "cannot unmap {NAME}");
         }
     }

@@ -1,21 +1,19 @@
-//! Stages a set in `next/`. It shares the maps that the programs write with the active set, where their layouts allow.
+//! Stages a set in `next/`. It shares the connection table with the active set, if the layouts allow.
 
 use std::path::Path;
 
 use aya::maps::MapData;
 
 use super::{
-    OpenOptions, TraceReader, connections,
+    OpenOptions, TraceReader,
+    capacities::Capacities,
+    connections,
     errors::{on_map, refused_by_kernel},
     layouts::{Fit, LAYOUTS},
     load,
     pins::{Pins, Set},
-    services::FLOW_COUNTS,
 };
 use crate::kernel::datapath::DatapathError;
-
-/// The name of `FLOW_COUNTS` up to ABI 12.
-const FORMER_FLOW_COUNTS: &str = "TAKEN";
 
 /// The parts of the datapath that are staged but not yet active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,31 +56,23 @@ pub(super) fn stage_next(
 ) -> Result<Option<TraceReader>, DatapathError> {
     pins.clear_next()?;
     pins.create(Set::Next)?;
-    if maps == Set::Next {
-        let (from, to) = (pins.maps(Set::Current), pins.maps(Set::Next));
-        let share = |name, pin: &str| {
-            let map = MapData::from_pin(from.join(pin)).map_err(on_map(name))?;
-            map.pin(to.join(name)).map_err(|error| refused_by_kernel(&error))
-        };
-        if can_share_connections(&from, options) {
-            connections::MAPS.into_iter().try_for_each(|name| share(name, name))?;
-        }
-        if let Some(pin) =
-            [FLOW_COUNTS, FORMER_FLOW_COUNTS].into_iter().find(|pin| fits(FLOW_COUNTS, &from, pin))
-        {
-            share(FLOW_COUNTS, pin)?;
+    let (from, to) = (pins.maps(Set::Current), pins.maps(Set::Next));
+    if maps == Set::Next && can_share_connections(&from, options) {
+        for name in connections::MAPS {
+            let map = MapData::from_pin(from.join(name)).map_err(on_map(name))?;
+            map.pin(to.join(name)).map_err(|error| refused_by_kernel(&error))?;
         }
     }
-    load::load(&pins.maps(maps), &pins.progs(Set::Next), options)
+    load::load(&pins.maps(maps), &pins.progs(Set::Next), options, &Capacities::initial())
 }
 
 /// Whether a new set can use the connection table that is pinned in a directory.
 pub(super) fn can_share_connections(dir: &Path, options: &OpenOptions) -> bool {
-    connections::MAPS.iter().all(|name| fits(name, dir, name))
+    connections::MAPS.iter().all(|name| fits(name, dir))
         && connections::is_large_enough(dir, &options.connections)
 }
 
-/// Whether a pin has the layout of the map with this name.
-fn fits(name: &str, dir: &Path, pin: &str) -> bool {
-    LAYOUTS.iter().any(|layout| layout.0 == name && matches!(layout.fit_pin(&dir.join(pin)), Fit::Same(_)))
+/// Whether the map with this name is pinned in a directory, and has its layout.
+fn fits(name: &str, dir: &Path) -> bool {
+    LAYOUTS.iter().any(|layout| layout.0 == name && matches!(layout.fit(dir), Fit::Same(_)))
 }

@@ -2,11 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use overlay_common::{
-    Ip16,
-    map::{MAX_VTEPS, MemberKey},
-    vxlan,
-};
+use overlay_common::{Ip16, map::MemberKey, vxlan};
 
 use super::{
     codec,
@@ -31,7 +27,7 @@ impl Maps {
     /// The `VTEPS` entries in use, by index.
     pub(super) fn read_vteps(&self) -> Result<BTreeMap<u32, vxlan::Vtep>, DatapathError> {
         let mut vteps = BTreeMap::new();
-        for index in 0..MAX_VTEPS {
+        for index in 0..self.vteps.len() {
             let vtep = self.vteps.get(&index, 0).map_err(on_map("VTEPS"))?;
             if vtep != vxlan::Vtep::EMPTY {
                 vteps.insert(index, vtep);
@@ -72,7 +68,7 @@ impl Maps {
     fn free_index(&self) -> Option<u32> {
         let end = self.vtep_addrs.last_key_value().map_or(0, |(last, _)| last + 1);
         let first = if self.vtep_addrs.len() == end as usize { end } else { 0 };
-        (first..MAX_VTEPS).find(|index| !self.vtep_addrs.contains_key(index))
+        (first..self.vteps.len()).find(|index| !self.vtep_addrs.contains_key(index))
     }
 
     pub(super) fn delete_vtep(&mut self, addr: IpAddr) -> Result<(), DatapathError> {

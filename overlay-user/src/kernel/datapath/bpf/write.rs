@@ -1,16 +1,34 @@
-//! Applies the steps that change map entries, with the grace periods that they need.
+//! Applies the steps of a plan, with the grace periods that they need.
 
 use std::time::Instant;
 
-use super::{Bpf, errors::failed, grace, maps::Maps};
+use super::{Bpf, errors::failed, grace, hooks, maps::Maps};
 use crate::{kernel::datapath::DatapathError, tables::plan::Op};
 
 /// The VNI that stands for any network. No network has it.
 const ANY_NETWORK: u32 = 0;
 
 impl Bpf {
-    /// Applies one step.
-    pub(super) fn write(&mut self, op: &Op) -> Result<(), DatapathError> {
+    /// Applies one or more leading steps. Returns how many were applied, and the error if the next one failed.
+    pub(super) fn apply_leading(&mut self, ops: &[Op]) -> (usize, Result<(), DatapathError>) {
+        let in_batches = !self.refusals.is_recent();
+        let result = match ops {
+            [] => return (0, Ok(())),
+            [first @ Op::SetFdb(..), Op::SetFdb(..), ..] if in_batches => {
+                return self.write_batch(first, |maps| maps.set_fdb(ops));
+            }
+            [first @ Op::SetNeigh(..), Op::SetNeigh(..), ..] if in_batches => {
+                return self.write_batch(first, |maps| maps.set_neigh(ops));
+            }
+            [Op::Attach(hook), ..] => self.attach(*hook),
+            [Op::Detach(hook), ..] => hooks::detach(&self.pins, *hook),
+            [op, ..] => self.write(op),
+        };
+        (usize::from(result.is_ok()), result)
+    }
+
+    /// Applies one step that changes a map entry.
+    fn write(&mut self, op: &Op) -> Result<(), DatapathError> {
         // The networks of the element that the step inserts, and of the one that it frees.
         let (inserted, freed) = match op {
             Op::SetPort(ifindex, port) => (Some(port.vni.get()), self.port_vni(ifindex.0)),
@@ -49,7 +67,7 @@ impl Bpf {
     }
 
     /// Applies a run of insertions into the table of `first`, which may be of several networks.
-    pub(super) fn write_batch(
+    fn write_batch(
         &mut self,
         first: &Op,
         write: impl FnOnce(&mut Maps) -> (usize, Result<(), DatapathError>),
