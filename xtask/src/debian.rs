@@ -67,6 +67,15 @@ impl Apt {
         Ok(names.lines().map(str::to_owned).collect())
     }
 
+    /// The names of a package and of all that it depends on.
+    pub(crate) fn with_dependencies(&self, package: &str) -> Result<Vec<String>> {
+        let mut command = Command::new("apt-get");
+        command.arg("--config-file").arg(self.dir.join("apt.conf"));
+        let plan = run(command.args(["install", "--simulate", "--no-install-recommends", package]))?;
+        let names = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+        Ok(names.map(str::to_owned).collect())
+    }
+
     /// Downloads packages, and unpacks them below `root`.
     pub(crate) fn unpack(&self, packages: &[&str], root: &Path) -> Result<()> {
         let downloads = self.dir.join("packages");

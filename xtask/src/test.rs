@@ -7,7 +7,7 @@ mod decoders;
 mod figures;
 pub(crate) mod filters;
 mod host_software;
-mod kubernetes;
+pub(crate) mod kubernetes;
 mod output;
 mod runtimes;
 mod schedule;

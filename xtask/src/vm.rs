@@ -9,6 +9,7 @@ mod image;
 mod kernel;
 mod machine;
 mod silence;
+mod taps;
 
 use std::{collections::BTreeMap, path::PathBuf, thread, time::Instant};
 

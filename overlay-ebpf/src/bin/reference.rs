@@ -103,7 +103,7 @@ fn redirect_out(ctx: TcContext) -> i32 {
 /// TC ingress of the underlay device: redirects to the container.
 #[classifier]
 fn redirect_in(ctx: TcContext) -> i32 {
-    destination(&ctx).and_then(|to| deliver(&ctx, to)).unwrap_or(TC_ACT_UNSPEC)
+    try_redirect_in(&ctx).unwrap_or(TC_ACT_UNSPEC)
 }
 
 /// Like `redirect_out`, but pushes outer headers in which only the lengths vary.
@@ -171,6 +171,12 @@ fn try_redirect_out(ctx: &TcContext) -> Option<i32> {
 }
 
 #[inline(always)]
+fn try_redirect_in(ctx: &TcContext) -> Option<i32> {
+    pull::<HEADERS>(ctx)?;
+    deliver(ctx, destination(ctx)?)
+}
+
+#[inline(always)]
 fn try_headers_out(ctx: &TcContext) -> Option<i32> {
     let to = destination(ctx)?;
     // The length of any TCP GSO packet fits in 16 bits with these headers.
@@ -185,6 +191,7 @@ fn try_headers_out(ctx: &TcContext) -> Option<i32> {
 
 #[inline(always)]
 fn try_headers_in(ctx: &TcContext) -> Option<i32> {
+    pull::<{ OVERHEAD as usize + HEADERS }>(ctx)?;
     adjust_room(ctx, -OVERHEAD, BPF_F_ADJ_ROOM_DECAP_L3_IPV4 | BPF_F_ADJ_ROOM_NO_CSUM_RESET)?;
     deliver(ctx, destination(ctx)?)
 }
@@ -274,6 +281,12 @@ fn zeroed<const N: usize>(words: &mut [MaybeUninit<u64>; N]) -> *mut u64 {
 fn destination(ctx: &TcContext) -> Option<[u8; 4]> {
     let packet = bytes::<HEADERS>(ctx)?;
     (packet[12..14] == [8, 0]).then(|| part(packet, 30))
+}
+
+/// Makes the first bytes readable: a NIC's driver may leave them outside the linear part.
+#[inline(always)]
+fn pull<const N: usize>(ctx: &TcContext) -> Option<()> {
+    if bytes::<N>(ctx).is_some() { Some(()) } else { ctx.pull_data(N as u32).ok() }
 }
 
 /// The first bytes of the packet.

@@ -1,99 +1,108 @@
 //! `--count`: the cost of one operation in each mode, in nanoseconds. In a VM whose clock advances by instruction count
 //! (`cargo xtask bench count`), this is the number of instructions, summed over client and server.
 //!
-//! Only one mode is up at a time. Each figure is the minimum of several windows, because background activity can only
-//! add to it.
+//! Only one mode is up at a time.
 
+mod forwarding;
 mod iperf3;
 mod pktgen;
 mod profile;
+mod windows;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use aya::{
     programs::loaded_programs,
     sys::{Stats, enable_stats},
 };
-use overlay_lab::traffic::{Figures, Kind, Pair, Window};
+use overlay_lab::traffic::{Kind, Pair, Window};
 
+pub(crate) use self::forwarding::MODES as FORWARDING_MODES;
+use self::{iperf3::Iperf3, pktgen::Flow, windows::Meter};
 use crate::{
-    modes::{self, Mode, SharedEngines},
-    options::{Load, Options},
+    modes::{self, Ends, Mode, SharedEngines},
+    options::Options,
 };
 
-/// Windows per figure, after one warm-up window.
-const WINDOWS: usize = 5;
-/// Window length: about a thousand transactions.
+/// Window length of our own traffic: about a thousand transactions.
 const MILLIS: u64 = 50;
 /// The cost of a stream is reported per this many bytes.
 const CHUNK: f64 = 65_536.0;
 
-/// A figure: its name, its traffic, and the number of operations in a window.
-type Counted = (&'static str, Kind, fn(&Figures) -> f64);
+/// The workloads of our own client and server.
+const OWN: [(&str, Kind); 4] =
+    [("rr", Kind::Rr), ("udp-rr", Kind::UdpRr), ("crr", Kind::Crr), ("stream", Kind::Stream)];
 
-const COUNTED: [Counted; 4] = [
-    ("rr", Kind::Rr, |figures| figures.count as f64),
-    ("udp-rr", Kind::UdpRr, |figures| figures.count as f64),
-    ("crr", Kind::Crr, |figures| figures.count as f64),
-    ("stream", Kind::Stream, |figures| figures.bytes as f64 / CHUNK),
-];
-
-/// Measures each mode and prints one line per figure.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    let mut shared = SharedEngines::default();
+/// Measures each mode and prints its figures. A mode that fails does not stop the others.
+pub(crate) fn run(workloads: &[String], options: &Options) -> Result<()> {
+    let (mut shared, mut failed) = (SharedEngines::default(), Vec::new());
     for name in options.modes()? {
-        let mode = modes::start(name, &mut shared)?;
-        for (figure, cost) in costs(&*mode, options).with_context(|| format!("mode {name}"))? {
-            println!("count: {name}: {figure}: {cost:.0}");
+        if !modes::IN_DOCKER.contains(&name) {
+            // Idle engines would add to the count.
+            shared = SharedEngines::default();
         }
+        let meter = Meter { mode: name, profile: options.profile };
+        let counted = if FORWARDING_MODES.contains(&name) {
+            forwarding::count(meter)
+        } else {
+            modes::start(name, &mut shared)
+                .and_then(|mode| workloads.iter().try_for_each(|workload| count(&*mode, workload, meter)))
+        };
+        if let Err(error) = counted {
+            println!("mode {name} failed: {error:#}");
+            failed.push(name);
+        }
+    }
+    ensure!(failed.is_empty(), "these modes failed: {}", failed.join(", "));
+    Ok(())
+}
+
+/// Counts one workload, and checks that it took the mode's path.
+fn count(mode: &dyn Mode, workload: &str, meter: Meter) -> Result<()> {
+    let (ends, before) = (mode.cross_host(), mode.path_packets()?);
+    match workload {
+        "iperf3" => {
+            let iperf3 = Iperf3::start(&ends)?;
+            meter.mean(workload, || iperf3.window())?;
+        }
+        "pktgen" => {
+            let flow = Flow::new(&ends)?;
+            meter.least(workload, || flow.window())?;
+        }
+        _ => own(&ends, workload, meter)?,
+    }
+    if mode.path_packets()? == before {
+        bail!("{workload} did not take the expected path ({})", mode.path());
+    }
+    mode.check().with_context(|| format!("after {workload}"))
+}
+
+/// Counts a workload of our own client and server.
+fn own(ends: &Ends, workload: &str, meter: Meter) -> Result<()> {
+    let known = OWN.into_iter().find(|(name, _)| *name == workload);
+    let (_, kind) = known.with_context(|| format!("unknown workload {workload}"))?;
+    let program = std::env::current_exe().context("cannot find the path of this executable")?;
+    let mut pair = Pair::start_ordinary(&program, &ends.client, &ends.server, ends.to)?;
+    meter.least(workload, || {
+        let figures = pair.window(Window::new(kind, MILLIS))?;
+        let operations =
+            if kind == Kind::Stream { figures.bytes as f64 / CHUNK } else { figures.count as f64 };
+        Ok(figures.seconds * 1e9 / operations)
+    })?;
+    if kind == Kind::Rr && ["ours", "direct", "service"].contains(&meter.mode) {
+        in_programs(&mut pair, Meter { profile: false, ..meter })?;
     }
     Ok(())
 }
 
-/// The figures of a mode.
-fn costs(mode: &dyn Mode, options: &Options) -> Result<Vec<(&'static str, f64)>> {
-    match options.load {
-        Load::Pktgen => return Ok(vec![("udp", pktgen::datagram(&mode.cross_host())?)]),
-        Load::Iperf3 => return Ok(vec![("stream", iperf3::chunk(&mode.cross_host())?)]),
-        Load::Xdp => bail!("--load xdp cannot be used with --count"),
-        Load::Socket => {}
-    }
-    let program = std::env::current_exe().context("cannot find the path of this executable")?;
-    let ends = mode.cross_host();
-    let mut pair = Pair::start_ordinary(&program, &ends.client, &ends.server, ends.to)?;
-    let mut costs = Vec::new();
-    for (figure, kind, operations) in COUNTED {
-        let before = mode.path_packets()?;
-        let mut window = || -> Result<f64> {
-            let figures = pair.window(Window::new(kind, MILLIS))?;
-            Ok(figures.seconds * 1e9 / operations(&figures))
-        };
-        window()?;
-        let windows = (0..WINDOWS).map(|_| window()).collect::<Result<Vec<f64>>>()?;
-        if mode.path_packets()? == before {
-            bail!("the traffic did not take the expected path ({})", mode.path());
-        }
-        costs.push((figure, windows.into_iter().fold(f64::INFINITY, f64::min)));
-    }
-    if mode.name() == "ours" || mode.name() == "service" {
-        costs.push(("rr-programs", in_programs(&mut pair)?));
-    }
-    if options.profile {
-        profile::print(mode.name(), &mut pair)?;
-    }
-    Ok(costs)
-}
-
-/// The cost of a TCP round trip in the BPF programs and their helpers alone, by the kernel's run time statistics.
-fn in_programs(pair: &mut Pair) -> Result<f64> {
+/// Counts a TCP round trip in the BPF programs and their helpers alone, by the kernel's run time statistics.
+fn in_programs(pair: &mut Pair, meter: Meter) -> Result<()> {
     let _enabled = enable_stats(Stats::RunTime).context("cannot enable the statistics of BPF programs")?;
     let spent = || loaded_programs().flatten().map(|program| program.run_time()).sum::<Duration>();
-    let mut cost = f64::INFINITY;
-    for _ in 0..WINDOWS {
+    meter.least("rr-programs", || {
         let before = spent();
         let figures = pair.window(Window::new(Kind::Rr, MILLIS))?;
-        cost = cost.min(spent().saturating_sub(before).as_secs_f64() * 1e9 / figures.count as f64);
-    }
-    Ok(cost)
+        Ok(spent().saturating_sub(before).as_secs_f64() * 1e9 / figures.count as f64)
+    })
 }

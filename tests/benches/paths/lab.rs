@@ -59,7 +59,7 @@ impl Lane {
         let mut cross_host = pair(mode.cross_host())?;
         let same_host = mode.same_host().map(pair).transpose()?;
         let generator = match load {
-            Load::Socket | Load::Pktgen | Load::Iperf3 => None,
+            Load::Socket => None,
             Load::Xdp => Generator::new(&*mode, &mut cross_host).context("--load xdp")?,
         };
         Ok(Self { cross_host, same_host, mode, generator, load })
@@ -76,9 +76,7 @@ impl Lane {
     /// Whether the mode supports the probe's placement.
     pub(crate) fn supports(&self, probe: &Probe) -> bool {
         match self.load {
-            Load::Socket | Load::Pktgen | Load::Iperf3 => {
-                probe.placement == Placement::CrossHost || self.same_host.is_some()
-            }
+            Load::Socket => probe.placement == Placement::CrossHost || self.same_host.is_some(),
             Load::Xdp => self.generator.is_some(),
         }
     }

@@ -40,8 +40,8 @@ fn main() -> ExitCode {
 }
 
 fn bench(options: &Options) -> Result<()> {
-    if options.count {
-        return count::run(options);
+    if !options.count.is_empty() {
+        return count::run(&options.count, options);
     }
     let rounds = Rounds::new(options)?;
     let mut lab = Lab::start(&options.modes()?, options.load)?;

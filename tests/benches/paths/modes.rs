@@ -3,6 +3,7 @@
 mod bridge;
 mod cilium;
 mod counters;
+mod direct;
 mod docker;
 mod docker0;
 mod egress;
@@ -23,10 +24,10 @@ use std::{net::IpAddr, path::PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 
-pub(crate) use self::engines::SharedEngines;
+pub(crate) use self::engines::{SharedEngines, inside};
 
 /// The names of all modes, in the order of the report.
-pub(crate) const ALL: [&str; 18] = [
+pub(crate) const ALL: [&str; 21] = [
     "hosts",
     "routed",
     "redirect",
@@ -39,6 +40,9 @@ pub(crate) const ALL: [&str; 18] = [
     "service",
     "joined",
     "ours",
+    "direct",
+    "xdp",
+    "hosts-xdp",
     "netkit",
     "docker0",
     "egress",
@@ -46,8 +50,10 @@ pub(crate) const ALL: [&str; 18] = [
     "esp",
     "secret",
 ];
-/// Modes that run only on request, because many kernels do not support them. The last three encrypt.
-pub(crate) const OPT_IN: [&str; 4] = ["netkit", "wireguard", "esp", "secret"];
+/// Modes that run only on request. The last three encrypt.
+pub(crate) const OPT_IN: [&str; 7] = ["direct", "xdp", "hosts-xdp", "netkit", "wireguard", "esp", "secret"];
+/// The modes that share the Docker engines.
+pub(crate) const IN_DOCKER: [&str; 2] = ["docker", "swarm"];
 
 /// The client and server of a workload.
 #[derive(Clone, Debug)]
@@ -80,6 +86,10 @@ pub(crate) trait Mode {
     fn path_packets(&self) -> Result<u64>;
     /// Devices and programs of the path, in one line.
     fn path(&self) -> String;
+    /// Checks what `path_packets` cannot show.
+    fn check(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Sets a mode up.
@@ -99,6 +109,9 @@ pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mo
         "joined" => Box::new(ours::Ours::start("joined")?),
         "docker0" => Box::new(docker0::Docker0::start()?),
         "egress" => Box::new(egress::Egress::start()?),
+        "direct" => Box::new(ours::Ours::start("direct")?),
+        "xdp" => Box::new(ours::Ours::start("xdp")?),
+        "hosts-xdp" => Box::new(ours::Ours::start("hosts-xdp")?),
         "netkit" => Box::new(ours::Ours::start("netkit")?),
         "secret" => Box::new(ours::Ours::start("secret")?),
         "wireguard" => Box::new(encrypted::wireguard()?),

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 
 use crate::{
+    count,
     figures::{self, Probe},
     modes,
 };
@@ -25,8 +26,9 @@ pub(crate) struct Options {
     /// Measure only these modes, separated by commas: hosts, routed, redirect, headers, docker, swarm, bridge, flannel,
     /// cilium, service, joined, ours, netkit, docker0, egress. `docker` is Docker's built-in overlay driver and `swarm`
     /// is our plugin on the same engines. `service` goes through a service VIP, `joined` between two routed networks,
-    /// `egress` to an external host, and `docker0` to that host through Docker's bridge. `netkit` attaches containers
-    /// with netkit and runs only if listed.
+    /// `egress` to an external host, and `docker0` to that host through Docker's bridge. These run only if listed: `netkit`
+    /// (containers on netkit), `direct` (direct routing), `xdp` (`underlay_mode = "xdp"`) and `hosts-xdp` (the hosts
+    /// themselves, beside that XDP program).
     #[arg(long, value_delimiter = ',')]
     modes: Vec<String>,
     /// Measure only these figures: stream, stream8, rr, loaded-rr, crr, udp-rr, udp, udp-segment, cpu-gb, cpu-packets,
@@ -36,9 +38,9 @@ pub(crate) struct Options {
     /// Source of the datagrams for the figure udp; `xdp` measures only that figure.
     #[arg(long, value_enum, default_value_t = Load::Socket)]
     pub(crate) load: Load,
-    /// Print the cost of one operation in each mode, one mode at a time.
-    #[arg(long, hide = true)]
-    pub(crate) count: bool,
+    /// Print the cost of one operation of these workloads in each mode, one mode at a time.
+    #[arg(long, hide = true, value_delimiter = ',')]
+    pub(crate) count: Vec<String>,
     /// With `count`: also print a CPU profile.
     #[arg(long, hide = true, requires = "count")]
     pub(crate) profile: bool,
@@ -60,18 +62,13 @@ pub(crate) enum Load {
     Socket,
     /// Live frames from `BPF_PROG_TEST_RUN`, injected at the client's veth.
     Xdp,
-    /// The kernel's pktgen; with `count` only.
-    #[value(hide = true)]
-    Pktgen,
-    /// iperf3; with `count` only.
-    #[value(hide = true)]
-    Iperf3,
 }
 
 impl Options {
     /// The modes to measure, in the order of the report.
     pub(crate) fn modes(&self) -> Result<Vec<&'static str>> {
-        let mut modes = select(&modes::ALL, &self.modes, "mode", |name| name)?;
+        let counted_only: &[&str] = if self.count.is_empty() { &[] } else { &count::FORWARDING_MODES };
+        let mut modes = select(&[&modes::ALL, counted_only].concat(), &self.modes, "mode", |name| name)?;
         if self.modes.is_empty() {
             modes.retain(|name| !modes::OPT_IN.contains(name));
         }
@@ -81,9 +78,6 @@ impl Options {
     /// The probes to run.
     pub(crate) fn probes(&self) -> Result<Vec<&'static Probe>> {
         let all: Vec<&Probe> = figures::PROBES.iter().collect();
-        if matches!(self.load, Load::Pktgen | Load::Iperf3) {
-            bail!("pktgen and iperf3 can only be used with `cargo xtask bench count`");
-        }
         if self.load == Load::Socket {
             return select(&all, &self.figures, "figure", |probe| probe.name);
         }

@@ -1,19 +1,24 @@
-//! Two host namespaces connected by a veth pair.
+//! Two host namespaces connected by a veth pair, or by the NICs of a VM.
 
 use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, Result};
-use overlay_lab::Netns;
+use overlay_lab::{Netns, take_nic};
 use serde_json::Value;
 
 /// The hosts' addresses.
 pub(crate) const HOSTS: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 88, 0, 1), Ipv4Addr::new(10, 88, 0, 2)];
 
-/// Creates the namespaces `ovb-MODE-h1` and `ovb-MODE-h2` and connects their `eth0` devices with a veth pair: MTU 1500,
+/// Creates the namespaces `ovb-MODE-h1` and `ovb-MODE-h2` and connects their `eth0` devices: MTU 1500,
 /// the addresses `HOSTS` in a /24, IPv6 disabled.
 pub(crate) fn pair(mode: &str) -> Result<(Netns, Netns)> {
     let (first, second) = (host(mode, 1)?, host(mode, 2)?);
-    first.ip(&format!("link add eth0 mtu 1500 type veth peer name eth0 mtu 1500 netns {}", second.name()))?;
+    if !(take_nic(&first, "eth0")? && take_nic(&second, "eth0")?) {
+        first.ip(&format!(
+            "link add eth0 mtu 1500 type veth peer name eth0 mtu 1500 netns {}",
+            second.name()
+        ))?;
+    }
     for (netns, address) in [&first, &second].into_iter().zip(HOSTS) {
         netns.ip(&format!("address add {address}/24 dev eth0"))?;
         netns.ip("link set eth0 up")?;
@@ -48,8 +53,17 @@ pub(crate) fn tx_packets(netns: &Netns, ifname: &str) -> Result<u64> {
         .with_context(|| format!("`ip` printed no packet count for {ifname} in {}", netns.name()))
 }
 
+/// The RX packet count of a device in a namespace.
+pub(crate) fn rx_packets(netns: &Netns, ifname: &str) -> Result<u64> {
+    parse_packets(&netns.ip(&format!("-json -stats link show dev {ifname}"))?, "rx")
+}
+
 /// The TX packet count of the first device in the output of `ip -json -stats link`.
 pub(crate) fn parse_tx_packets(text: &str) -> Result<u64> {
+    parse_packets(text, "tx")
+}
+
+fn parse_packets(text: &str, direction: &str) -> Result<u64> {
     let value: Value = serde_json::from_str(text).context("`ip` printed no JSON")?;
-    value[0]["stats64"]["tx"]["packets"].as_u64().context("`ip` printed no count")
+    value[0]["stats64"][direction]["packets"].as_u64().context("`ip` printed no count")
 }

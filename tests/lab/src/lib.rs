@@ -24,6 +24,7 @@ mod leftovers;
 mod load;
 mod machine;
 mod netns;
+mod nics;
 pub mod oci;
 mod parallel;
 mod random;
@@ -50,6 +51,7 @@ pub use crate::{
     load::{Flow, FlowReport, Load, Losses, Report},
     machine::cpu_model,
     netns::{Netns, inside},
+    nics::{UNDERLAY_NICS, take_nic},
     parallel::map_parallel,
     random::Random,
     segments::Datagrams,

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use crate::{Netns, command::run};
+use crate::{Netns, command::run, take_nic};
 
 /// Adds an address to a device, without duplicate address detection.
 pub fn add_address(netns: &Netns, ifname: &str, address: IpAddr, length: u8) -> Result<()> {
@@ -52,7 +52,7 @@ impl Underlay {
             self.cable.as_ref().and_then(|cable| cable.lock().unwrap_or_else(PoisonError::into_inner).take());
         if let Some(end) = &waiting {
             self.netns.ip(&format!("link set {end} netns {} name {ifname}", netns.name()))?;
-        } else {
+        } else if !take_nic(netns, ifname)? {
             self.create_veth(netns, ifname, port)?;
         }
         add_address(netns, ifname, address, length)?;

@@ -33,7 +33,7 @@ pub(super) fn kube_proxy() -> Option<PathBuf> {
 }
 
 /// Installs the current Kubernetes if needed; returns its `bin` directory.
-pub(super) fn current() -> Result<PathBuf> {
+pub(crate) fn current() -> Result<PathBuf> {
     install("kubernetes-1.34", &CURRENT)
 }
 

@@ -4,6 +4,7 @@
 //! figures are therefore the same on every host, whatever its load. They ignore caches and memory latency: they measure
 //! work, not time.
 
+mod guest;
 mod report;
 
 use std::{
@@ -19,12 +20,12 @@ use overlay_lab::budget::{self, Costs, Verdict};
 
 use self::report::Counts;
 use super::{
-    engines, image,
     kernel::{Kernel, NEWEST, SERIES},
     machine::{self, Clock, Machine},
+    taps::Taps,
 };
 use crate::{
-    build, project,
+    build,
     setup::{self, Group},
     test::Count,
     ui::{self, Progress},
@@ -49,22 +50,16 @@ const MODES: [&str; 16] = [
     "esp",
     "secret",
 ];
-/// The modes that encrypt, and the kernel modules they need.
-const ENCRYPTED: [&str; 3] = ["wireguard", "esp", "secret"];
-const CIPHERS: [&str; 6] = ["wireguard", "esp4", "xfrm_user", "seqiv", "gcm", "aesni_intel"];
-/// The module for AES-GCM tags with CLMUL. Newer kernels have it in their crypto library.
-const GHASH: &str = "ghash_clmulni_intel";
-/// The modes that use NAT, and the modules and programs they need.
-const NAT_MODES: [(&str, &[&str], &[&str]); 2] = [
-    ("egress", &["nft_chain_nat", "nft_ct", "nft_fib_inet", "nft_masq"], &[]),
-    (
-        "docker0",
-        &["nft_chain_nat", "nft_compat", "xt_MASQUERADE", "xt_addrtype", "xt_conntrack"],
-        &["iptables-restore"],
-    ),
-];
+/// The default modes with NICs.
+const NIC_MODES: [&str; 7] = ["hosts", "routed", "redirect", "headers", "bridge", "docker", "ours"];
+/// The modes that count one node alone. They need NICs, and have workloads of their own.
+const FORWARDING: [&str; 4] = ["nodeport", "nodeport-xdp", "kube-proxy", "kube-proxy-nft"];
 /// The modes that have a budget.
 const BUDGETED: [&str; 2] = ["ours", "netkit"];
+/// The workloads of the project's own client and server.
+const OWN: [&str; 4] = ["rr", "udp-rr", "crr", "stream"];
+/// The default workloads with NICs.
+const NIC_WORKLOADS: [&str; 3] = ["iperf3", "rr", "pktgen"];
 /// The modes that need the Docker engine.
 const DOCKER_MODES: [&str; 2] = ["docker", "swarm"];
 
@@ -72,51 +67,74 @@ const DOCKER_MODES: [&str; 2] = ["docker", "swarm"];
 #[derive(Debug, clap::Parser)]
 #[command(
     bin_name = "cargo xtask bench count",
-    after_help = "Example:\n  cargo xtask bench count --kernel 7 --modes hosts,ours,netkit --profile"
+    after_help = "Example:\n  cargo xtask bench count --kernel 7 --modes hosts,ours,netkit --load rr --profile\n  cargo xtask bench count --nic virtio --kernel 6.12 --modes hosts,ours --load iperf3"
 )]
 struct Options {
     /// Run on this Debian kernel only.
     #[arg(long, value_name = "SERIES", value_parser = SERIES)]
     kernel: Option<String>,
-    /// Only these modes, separated by commas: those of `cargo xtask bench`, and netkit.
+    /// Only these modes, separated by commas: those of `cargo xtask bench`. With NICs also nodeport, nodeport-xdp,
+    /// kube-proxy and kube-proxy-nft, which count a packet on one Kubernetes node alone.
     #[arg(long, value_delimiter = ',')]
     modes: Vec<String>,
-    /// The load generator.
-    #[arg(long, value_enum, default_value_t = Load::Own)]
-    load: Load,
-    /// Count with this `overlay` binary, such as an earlier version's. Not for the modes with Docker.
+    /// The device between the hosts.
+    #[arg(long, value_enum, default_value_t = Nic::Veth)]
+    nic: Nic,
+    /// The workloads, separated by commas; `own` is the first four [default: own, or with NICs iperf3,rr,pktgen].
+    #[arg(long, value_delimiter = ',', value_parser = ["rr", "udp-rr", "crr", "stream", "own", "iperf3", "pktgen"])]
+    load: Vec<String>,
+    /// Count with this `overlay` binary, such as an earlier version's. Not for the modes with Docker or Kubernetes.
     #[arg(long, value_name = "FILE", conflicts_with = "accept")]
     agent: Option<PathBuf>,
-    /// Also show the instructions of a TCP round trip by symbol.
+    /// Also show the instructions of each workload by symbol.
     #[arg(long)]
     profile: bool,
     /// Write all figures to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     /// Write overlay's counts to tests/budget.toml.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["nic", "load"])]
     accept: bool,
 }
 
-/// A load generator.
+/// The device between the hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Load {
-    /// The project's own client and server.
-    Own,
-    /// UDP from pktgen, the kernel's packet generator.
-    Pktgen,
-    /// A TCP stream from iperf3.
-    Iperf3,
+enum Nic {
+    /// A veth pair, which carries every GSO packet whole.
+    Veth,
+    /// virtio-net, which segments TCP but not VXLAN.
+    Virtio,
+    /// virtio-net with the UDP tunnel offload. Needs Linux 6.17 on this host, and runs the newest kernel only.
+    VirtioTunnel,
 }
 
-impl Load {
-    /// Its name for the `paths` benchmark, and the modules and programs it needs.
-    const fn needs(self) -> (&'static str, &'static [&'static str], &'static [&'static str]) {
-        match self {
-            Self::Own => ("socket", &[], &[]),
-            Self::Pktgen => ("pktgen", &["pktgen"], &[]),
-            Self::Iperf3 => ("iperf3", &[], &["iperf3"]),
+impl Options {
+    fn modes(&self) -> Vec<&str> {
+        match self.nic {
+            _ if !self.modes.is_empty() => self.modes.iter().map(String::as_str).collect(),
+            Nic::Veth => MODES.to_vec(),
+            Nic::Virtio | Nic::VirtioTunnel => NIC_MODES.to_vec(),
         }
+    }
+
+    fn workloads(&self) -> Vec<&str> {
+        match self.nic {
+            _ if !self.load.is_empty() => self
+                .load
+                .iter()
+                .flat_map(|name| if name == "own" { OWN.to_vec() } else { vec![name.as_str()] })
+                .collect(),
+            Nic::Veth => OWN.to_vec(),
+            Nic::Virtio | Nic::VirtioTunnel => NIC_WORKLOADS.to_vec(),
+        }
+    }
+
+    fn kernels(&self) -> Result<Vec<&'static str>> {
+        let only = self.kernel.as_deref().or((self.nic == Nic::VirtioTunnel).then_some(NEWEST));
+        if self.nic == Nic::VirtioTunnel && only != Some(NEWEST) {
+            bail!("that kernel has no UDP tunnel offload for virtio-net; use --kernel {NEWEST}");
+        }
+        Ok(SERIES.into_iter().filter(|series| only.is_none_or(|only| only == *series)).collect())
     }
 }
 
@@ -128,27 +146,22 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         // Clap knows the exit code, which is 0 for `--help`.
         Err(error) => error.exit(),
     };
-    let modes: Vec<&str> = if options.modes.is_empty() {
-        MODES.to_vec()
-    } else {
-        options.modes.iter().map(String::as_str).collect()
-    };
+    let (modes, kernels) = (options.modes(), options.kernels()?);
+    if let (Nic::Veth, Some(mode)) = (options.nic, modes.iter().find(|mode| FORWARDING.contains(mode))) {
+        bail!("mode {mode} needs NICs; add --nic virtio");
+    }
     let mut groups = vec![Group::Build, Group::Lab, Group::Vm];
     groups.extend(modes.iter().any(|mode| DOCKER_MODES.contains(mode)).then_some(Group::Docker));
-    groups.extend((options.profile || options.load == Load::Iperf3).then_some(Group::Count));
+    groups.extend((options.profile || options.workloads().contains(&"iperf3")).then_some(Group::Count));
     setup::ensure(&groups)?;
     build::overlay(false)?;
     let [program] = build::bench_programs(["paths"])?;
-    let kernels: Vec<&'static str> = SERIES
-        .into_iter()
-        .filter(|series| options.kernel.as_deref().is_none_or(|only| only == *series))
-        .collect();
     let counted = count_on_kernels(&kernels, &modes, &program, &options)?;
     for (series, counts) in &counted {
         report::print(series, counts);
     }
     if let Some(path) = &options.json {
-        fs::write(path, report::json(&counted).to_string())
+        fs::write(path, report::json(&counted, arguments, options.nic).to_string())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
     if options.accept {
@@ -226,37 +239,19 @@ fn count_on(series: &'static str, modes: &[&str], program: &Path, options: &Opti
     let kernel = Kernel::of(series)?.context("apt has no cloud-amd64 kernel of that series")?;
     let mut counts = Counts::of(&kernel.release);
     let modes: Vec<&str> = modes.iter().copied().filter(|mode| counts.supports(&kernel, mode)).collect();
-    let (load, modules, programs) = options.load.needs();
-    let profile = if options.profile { " --profile" } else { "" };
-    let arguments = format!("--count --load {load} --modes {}{profile}", modes.join(","));
-    let needs_docker = modes.iter().any(|mode| DOCKER_MODES.contains(mode));
-    let (image, disk) = if needs_docker {
-        let command = format!("'{}' {arguments}", program.display());
-        let (image, disk) = engines::machine(&kernel, program, &command, modes.contains(&"swarm"))?;
-        (image, Some(disk))
-    } else {
-        let overlay = options.agent.clone().unwrap_or_else(|| project::overlay(false));
-        let files = [("overlay", overlay), ("paths", program.to_owned())];
-        let encrypts = modes.iter().any(|mode| ENCRYPTED.contains(mode));
-        let (ciphers, wg): (&[&str], &[&str]) = if encrypts { (&CIPHERS, &["wg"]) } else { (&[], &[]) };
-        let ghash: &[&str] = if encrypts && kernel.has_module(GHASH)? { &[GHASH] } else { &[] };
-        let mut modules = [modules, ciphers, ghash].concat();
-        let mut programs = [programs, wg, if options.profile { &["perf"] } else { &[] }].concat();
-        for (_, more, tools) in NAT_MODES.iter().filter(|(mode, ..)| modes.contains(mode)) {
-            modules.extend(*more);
-            programs.extend(*tools);
-        }
-        let script = format!("{}run paths {arguments}\n", if options.profile { PROFILING } else { "" });
-        (image::make(&kernel, &files, &script, (&modules, &programs))?, None)
-    };
+    let (image, disk) = guest::make(&kernel, &modes, program, options)?;
+    let has_nics = options.nic != Nic::Veth;
+    let taps = has_nics.then(|| Taps::new(&kernel, options.nic == Nic::VirtioTunnel)).transpose()?;
     let machine = Machine { image: &image, disk: disk.as_deref(), clock: Some(Clock::Counts) };
     let mut output = Vec::new();
-    let failures = machine::run(&kernel, machine, |line| {
+    let failures = machine::run_with(taps.as_ref(), &kernel, machine, |line| {
         if !counts.read(line) {
             output.push(line.to_owned());
         }
     })?;
-    if !failures.is_empty() || !counts.is_complete(&modes, options.profile) {
+    let succeeded = output.iter().any(|line| line.starts_with("vm: ") && line.ends_with(" ended with 0"));
+    if !failures.is_empty() || !succeeded || !counts.is_complete(&modes) {
+        report::print(series, &counts);
         let tail = output[output.len().saturating_sub(20)..].join("\n");
         bail!(
             "{}\n{tail}",
@@ -265,8 +260,3 @@ fn count_on(series: &'static str, modes: &[&str], program: &Path, options: &Opti
     }
     Ok(counts)
 }
-
-/// Lets `perf` read kernel symbols and sample without throttling.
-const PROFILING: &str = "echo 0 > /proc/sys/kernel/kptr_restrict\n\
-                         echo -1 > /proc/sys/kernel/perf_event_paranoid\n\
-                         echo 100 > /proc/sys/kernel/perf_cpu_time_max_percent\n";

@@ -22,6 +22,17 @@ pub(super) fn machine(
     command: &str,
     plugin: bool,
 ) -> Result<(PathBuf, PathBuf)> {
+    with_files(kernel, program, command, plugin, &[])
+}
+
+/// Like `machine`, with more files on the disk.
+pub(super) fn with_files(
+    kernel: &Kernel,
+    program: &Path,
+    command: &str,
+    plugin: bool,
+    more: &[&Path],
+) -> Result<(PathBuf, PathBuf)> {
     // A panic under the lock leaves nothing half-written.
     let _lock = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut paths = vec![("OVERLAY_BIN", project::overlay(false)), ("OVERLAY_ENGINE_DIR", docker::engine()?)];
@@ -29,7 +40,8 @@ pub(super) fn machine(
         // Under emulation, an unoptimised agent takes 20 s to create a network, which exceeds Swarm's timeout.
         paths.push(("OVERLAY_PLUGIN_DIR", docker::plugin(true)?));
     }
-    let files: Vec<&Path> = paths.iter().map(|(_, path)| path.as_path()).chain([program]).collect();
+    let files: Vec<&Path> =
+        paths.iter().map(|(_, path)| path.as_path()).chain([program]).chain(more.iter().copied()).collect();
     let disk = disk::make(kernel, &files)?;
     let mut script =
         "export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root OVERLAY_TEST_TIMEOUT_SCALE=10\n".to_owned();

@@ -14,9 +14,11 @@ use anyhow::{Context as _, Result};
 use super::{
     kernel::Kernel,
     silence::{POLL_INTERVAL, Silence},
+    taps::Taps,
 };
 use crate::project;
 
+pub(super) const QEMU: &str = "qemu-system-x86_64";
 /// The MAC addresses of the NICs, which share one hub.
 pub(super) const NICS: [&str; 3] = ["52:54:00:12:00:01", "52:54:00:12:00:02", REFUSES_XDP];
 /// A NIC whose driver advertises XDP but rejects every program, because the device needs headers and data in separate
@@ -59,9 +61,19 @@ impl Clock {
 }
 
 /// Boots a kernel and passes each line of test output to `line`; returns the failures of the VM itself.
-pub(super) fn run(kernel: &Kernel, machine: Machine<'_>, mut line: impl FnMut(&str)) -> Result<Vec<String>> {
+pub(super) fn run(kernel: &Kernel, machine: Machine<'_>, line: impl FnMut(&str)) -> Result<Vec<String>> {
+    run_with(None, kernel, machine, line)
+}
+
+/// Like `run`. With `taps`, the VM has those NICs instead of the ones on the hub.
+pub(super) fn run_with(
+    taps: Option<&Taps>,
+    kernel: &Kernel,
+    machine: Machine<'_>,
+    mut line: impl FnMut(&str),
+) -> Result<Vec<String>> {
     let log = project::target_dir().join("vm").join(format!("{}.log", kernel.series));
-    let mut qemu = start(kernel, machine, &log)?;
+    let mut qemu = start(taps.map_or_else(|| Ok(with_hub()), Taps::qemu)?, kernel, machine, &log)?;
     let output = read(qemu.stdout.take().context("qemu has no stdout")?);
     let mut silence = Silence::of(qemu.id());
     let (mut rest, mut ended, mut failures) = (String::new(), false, Vec::new());
@@ -102,9 +114,20 @@ pub(super) fn run(kernel: &Kernel, machine: Machine<'_>, mut line: impl FnMut(&s
     Ok(failures)
 }
 
-fn start(kernel: &Kernel, machine: Machine<'_>, log: &Path) -> Result<Child> {
+/// The QEMU command, with all NICs on one hub. That needs no host backend, so the NICs have no offloads that XDP would
+/// have to disable.
+fn with_hub() -> Command {
+    let mut qemu = Command::new(QEMU);
+    for (index, mac) in NICS.iter().enumerate() {
+        qemu.args(["-netdev", &format!("hubport,id=nic{index},hubid=0")]);
+        let layout = if *mac == REFUSES_XDP { ",disable-modern=on,any_layout=off" } else { "" };
+        qemu.args(["-device", &format!("virtio-net-pci,netdev=nic{index},mac={mac},romfile={layout}")]);
+    }
+    qemu
+}
+
+fn start(mut qemu: Command, kernel: &Kernel, machine: Machine<'_>, log: &Path) -> Result<Child> {
     let Machine { image, disk, clock } = machine;
-    let mut qemu = Command::new("qemu-system-x86_64");
     // One CPU: the kernel patches its code at run time (static keys), and under TCG another CPU can hit the temporary
     // breakpoint before its handler knows of it, which panics with "Oops: int3".
     qemu.args(["-accel", "tcg", "-cpu", "max", "-smp", "1"]);
@@ -114,12 +137,6 @@ fn start(kernel: &Kernel, machine: Machine<'_>, log: &Path) -> Result<Child> {
         qemu.args(["-icount", clock.option()]);
     }
     qemu.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
-    // All NICs are on one hub. That needs no host backend, so the NICs have no offloads that XDP would have to disable.
-    for (index, mac) in NICS.iter().enumerate() {
-        qemu.args(["-netdev", &format!("hubport,id=nic{index},hubid=0")]);
-        let layout = if *mac == REFUSES_XDP { ",disable-modern=on,any_layout=off" } else { "" };
-        qemu.args(["-device", &format!("virtio-net-pci,netdev=nic{index},mac={mac},romfile={layout}")]);
-    }
     if let Some(disk) = disk {
         qemu.arg("-drive").arg(format!("file={},format=raw,if=virtio,readonly=on", disk.display()));
     }

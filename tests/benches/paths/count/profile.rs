@@ -1,4 +1,4 @@
-//! A `perf` profile of TCP request/response.
+//! A `perf` profile of a workload.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -7,10 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use overlay_lab::{
-    run,
-    traffic::{Kind, Pair, Window},
-};
+use overlay_lab::run;
 use rustix::{
     fs::{CWD, FileType, Mode, mknodat},
     process::{Pid, Signal, kill_process},
@@ -20,8 +17,6 @@ const DATA: &str = "/tmp/perf.data";
 /// FIFOs for enabling `perf` and reading its acknowledgement.
 const CONTROL: &str = "/tmp/perf.control";
 const ACK: &str = "/tmp/perf.ack";
-/// Duration of the recording.
-const MILLIS: u64 = 400;
 
 /// Creates a FIFO, replacing the one from an earlier mode.
 fn pipe(path: &str) -> Result<File> {
@@ -31,13 +26,14 @@ fn pipe(path: &str) -> Result<File> {
     OpenOptions::new().read(true).write(true).open(path).with_context(|| format!("cannot open {path}"))
 }
 
-/// Prints the share of each symbol, in percent.
-pub(super) fn print(mode: &str, pair: &mut Pair) -> Result<()> {
+/// Runs a workload; returns the share of each symbol, in percent.
+pub(super) fn record(workload: impl FnOnce() -> Result<()>) -> Result<Vec<(String, f64)>> {
     let (mut control, mut ack) = (pipe(CONTROL)?, pipe(ACK)?);
     let mut perf = Command::new("perf")
         .args([
             "record",
             "--quiet",
+            "--no-buildid",
             "--all-cpus",
             "--event",
             "cpu-clock",
@@ -57,23 +53,26 @@ pub(super) fn print(mode: &str, pair: &mut Pair) -> Result<()> {
         .context("cannot start perf")?;
     control.write_all(b"enable\n")?;
     ack.read_exact(&mut [0; "ack\n".len()])?;
-    pair.window(Window::new(Kind::Rr, MILLIS))?;
+    let result = workload();
     kill_process(Pid::from_child(&perf), Signal::INT)?;
     perf.wait()?;
+    result?;
     let mut report = Command::new("perf");
     report.args(["report", "--input", DATA, "--stdio", "--no-children", "--call-graph", "none"]);
-    let text = run(report.args(["--sort", "symbol", "--percent-limit", "0.1"]))?;
-    let mut symbols = 0;
+    let text = run(report.args(["--sort", "symbol", "--percent-limit", "0"]))?;
+    let mut symbols = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let mut words = line.split_whitespace();
         // As in `3.21%  [k] memcpy`.
         if let (Some(share), Some(_), Some(symbol)) = (words.next(), words.next(), words.next()) {
-            println!("profile: {mode}: {symbol}: {}", share.trim_end_matches('%'));
-            symbols += 1;
+            symbols.push((symbol.to_owned(), share.trim_end_matches('%').parse()?));
         }
     }
-    if symbols == 0 {
+    if symbols.is_empty() {
         bail!("perf reported no symbols: {text}");
     }
-    Ok(())
+    // Idle time is not part of any figure.
+    symbols.retain(|(symbol, _)| !symbol.ends_with("safe_halt"));
+    let busy: f64 = symbols.iter().map(|(_, share)| share).sum();
+    Ok(symbols.into_iter().map(|(symbol, share)| (symbol, 100.0 * share / busy)).collect())
 }

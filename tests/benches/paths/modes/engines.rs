@@ -111,7 +111,7 @@ impl Container {
 }
 
 /// A command that runs its arguments in a network namespace.
-pub(super) fn inside(netns: &Path) -> Command {
+pub(crate) fn inside(netns: &Path) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", netns.display()));
     command

@@ -8,13 +8,15 @@ use std::{
 use anyhow::{Result, bail};
 use overlay_lab::{Lab, Options, Service};
 
-use super::{Ends, Mode, counters::Counters};
+use super::{Ends, Mode, counters::Counters, direct};
+use crate::veth;
 
 /// Two hosts with agents, two containers on the first and one on the second.
 pub(crate) struct Ours {
     lab: Lab,
     /// The variant: `ours` uses veth, `netkit` uses netkit, `secret` an encrypted network, `service` reaches the remote
-    /// container through a VIP, and `joined` puts the client in a different, routed network.
+    /// container through a VIP, and `joined` puts the client in a different, routed network. `direct` uses direct
+    /// routing and `xdp` the XDP program, beside which `hosts-xdp` measures the hosts themselves.
     name: &'static str,
     /// Counters of the first host.
     counters: Counters,
@@ -34,6 +36,9 @@ impl Ours {
             lab.declare_network("other", 43, &["10.92.0.0/24"]);
             lab.cluster.networks[0].options.push_str("gateways = [\"10.91.0.254\"]\nroutes = [\"other\"]\n");
             lab.cluster.networks[1].options.push_str("gateways = [\"10.92.0.254\"]\n");
+        }
+        if name == "direct" {
+            lab.cluster.networks[0].options.push_str("routing = \"auto\"\n");
         }
         if name == "secret" {
             lab.declare_keys()?;
@@ -56,12 +61,18 @@ impl Ours {
         lab.write_cluster()?;
         for host in &lab.hosts {
             host.set_node("endpoints", if name == "netkit" { "netkit" } else { "veth" })?;
+            if name.ends_with("xdp") {
+                host.set_node("underlay_mode", "xdp")?;
+            }
         }
         lab.start_agents()?;
         lab.bind_all()?;
         let (client, server) = (lab.container("h1c1")?, IpAddr::V4(network_and_ip(name, 2).1));
         if !(0..10).any(|_| client.netns.ping(server)) {
             bail!("the containers cannot reach each other:\n{}", lab.hosts[0].log_tail());
+        }
+        if name == "direct" {
+            direct::wait(&lab)?;
         }
         let counters = Counters::open(&lab.hosts[0].pin_dir)?;
         Ok(Self { lab, name, counters })
@@ -71,6 +82,8 @@ impl Ours {
     fn hops(&self) -> &'static str {
         match self.name {
             "netkit" => "from_netkit (push), eth0 - eth0, from_underlay (pop)",
+            "direct" => "veth, from_container, eth0 - eth0, from_underlay",
+            "xdp" => "veth, from_container (push), eth0 - eth0, xdp_underlay (pop), from_underlay",
             "secret" => {
                 "veth, from_container (push), overlay-wg, eth0 - eth0, overlay-wg, from_wireguard (pop)"
             }
@@ -100,24 +113,39 @@ impl Mode for Ours {
     }
 
     fn cross_host(&self) -> Ends {
+        if let ("hosts-xdp", [client, server]) = (self.name, &self.lab.hosts[..]) {
+            return Ends { client: client.netns.path(), server: server.netns.path(), to: server.vtep };
+        }
         let ends = self.ends(2);
         if self.name == "service" { Ends { to: VIP.into(), ..ends } } else { ends }
     }
 
     fn host(&self) -> Option<PathBuf> {
-        Some(self.lab.hosts[0].netns.path())
+        (self.name != "hosts-xdp").then(|| self.lab.hosts[0].netns.path())
     }
 
     fn same_host(&self) -> Option<Ends> {
-        (self.name != "service").then(|| self.ends(1))
+        (!["service", "hosts-xdp"].contains(&self.name)).then(|| self.ends(1))
     }
 
     fn path_packets(&self) -> Result<u64> {
-        self.counters.to_underlay()
+        match self.name {
+            "direct" | "hosts-xdp" => veth::tx_packets(&self.lab.hosts[0].netns, "eth0"),
+            _ => self.counters.to_underlay(),
+        }
+    }
+
+    fn check(&self) -> Result<()> {
+        if self.name == "direct" {
+            direct::check_wire(&self.lab.hosts[1], &self.cross_host())
+        } else {
+            Ok(())
+        }
     }
 
     fn path(&self) -> String {
         let to = match self.name {
+            "hosts-xdp" => return "eth0 - eth0, xdp_underlay, from_underlay".to_owned(),
             "service" => "; to a service with one backend",
             "joined" => "; to a routed network, through the gateway",
             _ => "",

@@ -1,28 +1,41 @@
 //! The counts of a kernel, and their table.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
+use clap::ValueEnum as _;
 use serde_json::{Value, json};
 
-use super::super::kernel::{Kernel, NEWEST};
+use super::{
+    super::kernel::{Kernel, NEWEST},
+    Nic,
+};
 use crate::ui;
 
 /// The figure for the part of a round trip that our programs and their helpers take.
 pub(super) const IN_PROGRAMS: &str = "rr-programs";
 
 /// The figures, and their headings.
-const FIGURES: [(&str, &str); 6] = [
+const FIGURES: [(&str, &str); 9] = [
+    ("iperf3", "64 KiB of iperf3"),
     ("rr", "TCP round trip"),
     (IN_PROGRAMS, "of it in our programs"),
     ("udp-rr", "UDP round trip"),
     ("crr", "connect, request, close"),
     ("stream", "64 KiB of a stream"),
-    ("udp", "datagram"),
+    ("pktgen", "64-byte packet"),
+    ("forward", "forwarded packet"),
+    ("flood", "foreign VXLAN packet"),
 ];
 
 /// The modes that are also compared with a baseline other than plain hosts.
-const COMPARISONS: [(&str, &str); 6] = [
+const COMPARISONS: [(&str, &str); 12] = [
+    ("ours", "headers"),
     ("ours", "docker"),
+    ("direct", "redirect"),
+    ("direct", "routed"),
+    ("direct", "docker"),
+    ("nodeport", "kube-proxy"),
+    ("nodeport-xdp", "kube-proxy"),
     ("netkit", "docker"),
     ("joined", "ours"),
     ("egress", "docker0"),
@@ -31,15 +44,20 @@ const COMPARISONS: [(&str, &str); 6] = [
 ];
 
 /// Number of symbols shown in a profile.
-const SYMBOLS: usize = 30;
+const SYMBOLS: usize = 40;
+
+/// Instructions by symbol and mode.
+type Profile = BTreeMap<String, BTreeMap<String, u32>>;
 
 /// The counts of one kernel.
 pub(super) struct Counts {
     release: String,
     /// By mode and figure.
     pub(super) figures: BTreeMap<(String, String), u32>,
-    /// Shares of a TCP round trip, by symbol and mode.
-    profile: BTreeMap<String, BTreeMap<String, f64>>,
+    /// The range of each figure's windows, in percent of it.
+    spreads: BTreeMap<(String, String), f64>,
+    /// By figure.
+    profiles: BTreeMap<String, Profile>,
     /// The modes that were not counted, and why.
     left_out: Vec<String>,
 }
@@ -49,7 +67,8 @@ impl Counts {
         Self {
             release: release.to_owned(),
             figures: BTreeMap::new(),
-            profile: BTreeMap::new(),
+            spreads: BTreeMap::new(),
+            profiles: BTreeMap::new(),
             left_out: Vec::new(),
         }
     }
@@ -78,19 +97,25 @@ impl Counts {
                 self.figures.insert((mode.to_owned(), name.to_owned()), count);
                 true
             }),
-            "profile" => number.parse().is_ok_and(|share| {
-                self.profile.entry(name.to_owned()).or_default().insert(mode.to_owned(), share);
+            "spread" => number.parse().is_ok_and(|percent| {
+                self.spreads.insert((mode.to_owned(), name.to_owned()), percent);
                 true
             }),
+            "profile" => number.parse::<u32>().ok().zip(name.split_once(' ')).is_some_and(
+                |(count, (figure, symbol))| {
+                    let symbols = self.profiles.entry(figure.to_owned()).or_default();
+                    *symbols.entry(symbol.to_owned()).or_default().entry(mode.to_owned()).or_default() +=
+                        count;
+                    true
+                },
+            ),
             _ => false,
         }
     }
 
-    /// Whether each mode has a figure, and a profile if one was requested.
-    pub(super) fn is_complete(&self, modes: &[&str], profile: bool) -> bool {
-        let is_counted = |mode: &str| self.figures.keys().any(|(counted, _)| counted == mode);
-        let has_profile = |mode: &str| self.profile.values().any(|shares| shares.contains_key(mode));
-        modes.iter().all(|mode| is_counted(mode) && (!profile || has_profile(mode)))
+    /// Whether each mode has a figure.
+    pub(super) fn is_complete(&self, modes: &[&str]) -> bool {
+        modes.iter().all(|mode| self.figures.keys().any(|(counted, _)| counted == mode))
     }
 
     fn figure(&self, mode: &str, figure: &str) -> Option<f64> {
@@ -106,7 +131,7 @@ impl Counts {
 /// Prints a kernel's table, the comparisons, and the profile if there is one.
 pub(super) fn print(series: &str, counts: &Counts) {
     println!(
-        "\nLinux {series} ({}): instructions per operation, and relative to hosts without overlay",
+        "\nLinux {series} ({}): instructions per operation (relative to plain hosts), and the spread of the windows",
         counts.release
     );
     let figures: Vec<_> = FIGURES
@@ -115,7 +140,7 @@ pub(super) fn print(series: &str, counts: &Counts) {
         .collect();
     let mut modes: Vec<&String> = counts.figures.keys().map(|(mode, _)| mode).collect();
     modes.dedup();
-    modes.sort_by_key(|mode| super::MODES.iter().position(|known| known == mode));
+    modes.sort_by_key(|mode| super::MODES.iter().position(|known| known == mode).unwrap_or(usize::MAX));
     let heading =
         std::iter::once("path".to_owned()).chain(figures.iter().map(|(_, title)| (*title).to_owned()));
     let mut rows = vec![heading.collect::<Vec<String>>()];
@@ -124,7 +149,10 @@ pub(super) fn print(series: &str, counts: &Counts) {
             let count =
                 counts.figure(mode, figure).map_or_else(|| "-".to_owned(), |count| format!("{count}"));
             let ratio = counts.ratio(mode, "hosts", figure).map(|ratio| format!(" ({ratio:.2})"));
-            count + &ratio.unwrap_or_default()
+            let spread = counts.spreads.get(&((*mode).clone(), (*figure).to_owned()));
+            count
+                + &ratio.unwrap_or_default()
+                + &spread.map(|spread| format!(" {spread:.1} %")).unwrap_or_default()
         };
         std::iter::once((*mode).clone()).chain(figures.iter().map(cell)).collect()
     }));
@@ -132,8 +160,8 @@ pub(super) fn print(series: &str, counts: &Counts) {
     for line in comparisons(counts).iter().chain(&counts.left_out) {
         println!("{line}");
     }
-    if !counts.profile.is_empty() {
-        print_profile(counts, &modes);
+    for (figure, profile) in &counts.profiles {
+        print_profile(figure, profile, &modes);
     }
 }
 
@@ -149,35 +177,44 @@ fn comparisons(counts: &Counts) -> Vec<String> {
     COMPARISONS.iter().filter_map(line).collect()
 }
 
-/// Prints the largest symbols of a TCP round trip.
-fn print_profile(counts: &Counts, modes: &[&String]) {
-    let share = |symbol: &str, mode: &String| {
-        let percent = counts.profile.get(symbol).and_then(|modes| modes.get(mode)).copied().unwrap_or(0.0);
-        counts.figure(mode, "rr").unwrap_or(0.0) * percent / 100.0
-    };
-    let Some(last) = modes.last() else { return };
-    let mut symbols: Vec<&String> = counts.profile.keys().collect();
-    symbols.sort_by(|a, b| share(b, last).total_cmp(&share(a, last)));
-    let heading = std::iter::once("TCP round trip").chain(modes.iter().map(|mode| mode.as_str()));
+/// Prints the largest symbols of a figure.
+fn print_profile(figure: &str, profile: &Profile, modes: &[&String]) {
+    let has_profile = |mode: &&String| profile.values().any(|counts| counts.contains_key(*mode));
+    let modes: Vec<&String> = modes.iter().copied().filter(has_profile).collect();
+    let mut symbols: Vec<_> = profile.iter().collect();
+    symbols.sort_by_key(|(_, counts)| Reverse(counts.values().max()));
+    let heading = std::iter::once(figure).chain(modes.iter().map(|mode| mode.as_str()));
     let mut rows = vec![heading.map(str::to_owned).collect::<Vec<String>>()];
-    rows.extend(symbols.into_iter().take(SYMBOLS).map(|symbol| {
-        let shares = modes.iter().map(|mode| format!("{:.0}", share(symbol, mode)));
-        std::iter::once(symbol.clone()).chain(shares).collect()
+    rows.extend(symbols.into_iter().take(SYMBOLS).map(|(symbol, counts)| {
+        let counts = modes.iter().map(|mode| counts.get(*mode).unwrap_or(&0).to_string());
+        std::iter::once(symbol.clone()).chain(counts).collect()
     }));
-    println!("instructions by symbol; less than 0.1 % is shown as 0");
+    println!("\ninstructions by symbol");
     ui::table(&rows);
 }
 
-/// All figures, by kernel, mode and figure.
-pub(super) fn json(counted: &BTreeMap<&'static str, Counts>) -> Value {
+/// All figures by kernel, with the command that produced them.
+pub(super) fn json(counted: &BTreeMap<&'static str, Counts>, arguments: &[String], nic: Nic) -> Value {
+    let nic = nic.to_possible_value().map(|value| value.get_name().to_owned());
     let kernel = |counts: &Counts| {
-        let mut modes: BTreeMap<&str, BTreeMap<&str, u32>> = BTreeMap::new();
-        for ((mode, figure), count) in &counts.figures {
-            modes.entry(mode).or_default().insert(figure, *count);
-        }
-        json!({ "release": counts.release, "instructions": modes })
+        json!({
+            "command": format!("cargo xtask bench count {}", arguments.join(" ")),
+            "release": counts.release,
+            "nic": nic,
+            "instructions": by_mode(&counts.figures),
+            "spread": by_mode(&counts.spreads),
+            "profiles": counts.profiles,
+        })
     };
     counted.iter().map(|(series, counts)| ((*series).to_owned(), kernel(counts))).collect()
+}
+
+fn by_mode<T>(figures: &BTreeMap<(String, String), T>) -> BTreeMap<&str, BTreeMap<&str, &T>> {
+    let mut modes: BTreeMap<&str, BTreeMap<&str, &T>> = BTreeMap::new();
+    for ((mode, figure), value) in figures {
+        modes.entry(mode).or_default().insert(figure, value);
+    }
+    modes
 }
 
 #[cfg(test)]
@@ -188,10 +225,10 @@ mod tests {
     fn figures_are_read_and_compared() {
         let mut counts = Counts::of("7.0");
         assert!(counts.read("count: hosts: rr: 1000") && counts.read("count: ours: rr: 1184"));
-        assert!(counts.read("profile: ours: from_container: 1.5"));
+        assert!(counts.read("profile: ours: rr from_container: 15") && counts.read("spread: ours: rr: 0.4"));
+        assert_eq!(counts.profiles["rr"]["from_container"]["ours"], 15);
         assert!(!counts.read("vm: paths ended with 0") && !counts.read("count: ours: rr: many"));
-        assert!(counts.is_complete(&["hosts", "ours"], false) && !counts.is_complete(&["netkit"], false));
-        assert!(counts.is_complete(&["ours"], true) && !counts.is_complete(&["hosts"], true));
+        assert!(counts.is_complete(&["hosts", "ours"]) && !counts.is_complete(&["netkit"]));
         assert_eq!(comparisons(&counts), Vec::<String>::new());
         assert!(counts.read("count: docker: rr: 2368"));
         assert_eq!(comparisons(&counts), ["ours relative to docker: rr 0.50"]);
