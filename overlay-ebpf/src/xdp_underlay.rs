@@ -1,14 +1,15 @@
-//! XDP decapsulation of fast-path frames for local containers. Running before the skb exists lets GRO merge the inner
-//! packets. Metadata passes the destination to `from_underlay`.
+//! XDP on the underlay device. It drops VXLAN from hosts that are not members of its network, and decapsulates
+//! fast-path frames for local containers. Running before the skb exists lets GRO merge the inner packets. Metadata
+//! passes the destination to `from_underlay`; on a kernel without metadata, that program decapsulates.
 //!
-//! This program enforces no policy. A frame that differs in any way from what our VTEPs send passes untouched, and
-//! `from_underlay` handles it as if there were no XDP. The checks here are a stricter version of those in `outer` and
-//! `from_underlay`, so that program would have accepted everything that this one does.
+//! A frame that differs in any way from what our VTEPs send passes untouched, and `from_underlay` handles it as if there
+//! were no XDP. The checks here are a stricter version of those in `outer` and `from_underlay`, so that program would
+//! have reached the same verdict.
 
 use aya_ebpf::programs::XdpContext;
 use network_types::ip::Ipv6Hdr;
 use overlay_common::{
-    MacAddr, XdpMeta, ecn,
+    DropReason, MacAddr, XdpMeta, ecn,
     fast_path::Tunnel,
     header::{Eth, ethertype, protocol},
     map::{Fdb, Member},
@@ -22,12 +23,13 @@ use crate::{
 
 #[inline(always)]
 pub(crate) fn run(ctx: &XdpContext) -> Result<(), Dropped> {
+    let mut frame = Frame::new(ctx);
+    let Some(tunnel) = parse_tunnel(&frame) else { return Ok(()) };
+    let Some(member) = maps::membership(tunnel.vni, tunnel.src) else { return check_sender(&frame, &tunnel) };
     if !Frame::can_pop() {
         return Ok(());
     }
-    let mut frame = Frame::new(ctx);
-    let Some(tunnel) = parse_tunnel(&frame) else { return Ok(()) };
-    let Some(fdb) = endpoint(&mut frame, &tunnel) else { return Ok(()) };
+    let Some(fdb) = endpoint(&mut frame, &tunnel, member) else { return Ok(()) };
     let vni = tunnel.vni;
     match frame.pop(tunnel.inner, XdpMeta::new(vni, fdb)) {
         None | Some(Ok(())) => Ok(()),
@@ -51,10 +53,25 @@ fn parse_tunnel(frame: &Frame<'_>) -> Option<Tunnel> {
     }
 }
 
+/// Drops a frame with one of our VNIs whose sender is not a member of that network. Other VNIs may belong to a path
+/// probe or to another vxlan device.
+#[inline(always)]
+fn check_sender(frame: &Frame<'_>, &Tunnel { vni, src, inner, .. }: &Tunnel) -> Result<(), Dropped> {
+    let (Some(net), Some(&eth)) = (maps::net(vni), frame.at::<Eth>(inner)) else { return Ok(()) };
+    if maps::is_foreign_frame(vni, net, &eth) {
+        return Ok(());
+    }
+    match maps::member(vni, src) {
+        Err(reason @ DropReason::VtepNotInVni) => Err(Dropped { vni, reason }),
+        Err(reason @ DropReason::UnknownVtep) => Err(Dropped::without_vni(reason)),
+        // The agent has just changed the tables.
+        _ => Ok(()),
+    }
+}
+
 /// Looks up the local destination and propagates the outer ECN mark; `None` leaves the frame to `from_underlay`.
 #[inline(always)]
-fn endpoint(frame: &mut Frame<'_>, tunnel: &Tunnel) -> Option<Fdb> {
-    let member = maps::membership(tunnel.vni, tunnel.src)?;
+fn endpoint(frame: &mut Frame<'_>, tunnel: &Tunnel, member: &Member) -> Option<Fdb> {
     if member.flags & Member::ENCRYPTED != 0 {
         return None;
     }

@@ -135,11 +135,6 @@ pub enum UnderlayError {
         /// The name of the device.
         name: String,
     },
-    /// The kernel lacks XDP metadata.
-    #[error(
-        "this kernel has no bpf_xdp_adjust_meta, so XDP cannot pass frames to TC; set node.underlay_mode = \"auto\" or \"tc\""
-    )]
-    NoXdpMetadata,
     /// Another vxlan device uses the VXLAN port exclusively.
     #[error(
         "port {port} is held by vxlan device {device:?}, which receives every VNI; delete that device or set vxlan.port to another port on every node"

@@ -55,7 +55,7 @@ pub use crate::{
     parallel::map_parallel,
     random::Random,
     segments::Datagrams,
-    skip::{has_xdp, skip},
+    skip::skip,
     software::HostSoftware,
     timeout::{hang_timeout, scaled},
     transfer::Data,

@@ -37,7 +37,7 @@ pub(crate) enum CaseResult {
 /// Runs a case. Any frame or counter that arrives late fails the next case.
 pub(crate) fn run(rig: &mut Rig, side: Side, case: &Case) -> Result<CaseResult> {
     rig.set_mode(case.mode)?;
-    let golden = case.with_xdp.as_ref().filter(|_| side == Side::Xdp).unwrap_or(&case.golden);
+    let golden = case.with_xdp.as_ref().filter(|_| side.decapsulates_in_xdp()).unwrap_or(&case.golden);
     let expected = expected(golden);
     let (start, limit) = (Instant::now(), scaled(TIMEOUT));
     rig.send(case)?;

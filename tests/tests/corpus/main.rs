@@ -21,8 +21,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use overlay_common::DropReason;
-use overlay_lab::has_xdp;
-use overlay_user::kernel::datapath::bpf::{BROKEN, OBJECT, xdp_has_metadata};
+use overlay_user::kernel::datapath::bpf::{BROKEN, OBJECT};
 
 use self::{
     case::{Case, Golden},
@@ -56,9 +55,6 @@ fn corpus() -> Result<bool> {
     report.check_names(&named);
     self_test(&named, &ecn_cases, &mut report)?;
     for side in Side::ALL {
-        if side == Side::Xdp && !has_xdp(xdp_has_metadata(), "corpus, side XDP") {
-            continue;
-        }
         let mut rig = Rig::new(OBJECT, side)?;
         let totals = report.cases(side.name(), &named, |case| check::run(&mut rig, side, case))?;
         println!("side  {}: {totals}", side.name());
@@ -69,7 +65,7 @@ fn corpus() -> Result<bool> {
         println!("services  {}: {service_totals}", side.name());
         // XDP decapsulates every ECN case that is not dropped.
         let delivered = ecn_cases.iter().filter(|case| matches!(case.golden, Golden::Delivered(_))).count();
-        let by_xdp = if side == Side::Xdp { delivered } else { 0 };
+        let by_xdp = if side.decapsulates_in_xdp() { delivered } else { 0 };
         report.record(
             &format!("side {}: XDP decapsulates {by_xdp} ECN cases", side.name()),
             totals.by_xdp == by_xdp,

@@ -46,6 +46,11 @@ pub(crate) enum Side {
 impl Side {
     pub(crate) const ALL: [Self; 2] = [Self::Tc, Self::Xdp];
 
+    /// Without metadata, XDP leaves decapsulation to TC.
+    pub(crate) fn decapsulates_in_xdp(self) -> bool {
+        self == Self::Xdp && overlay_user::kernel::datapath::bpf::xdp_has_metadata()
+    }
+
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Tc => "TC",

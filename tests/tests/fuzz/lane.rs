@@ -23,7 +23,7 @@ use nix::net::if_::if_nametoindex;
 use overlay_common::{Counter, DropReason, MacAddr, map::DropKey};
 use overlay_lab::Netns;
 use overlay_tests::wire::Wire;
-use overlay_user::kernel::datapath::bpf::{BROKEN, OBJECT};
+use overlay_user::kernel::datapath::bpf::{BROKEN, OBJECT, constants};
 
 use crate::fixture::{
     self, DEVICE_MAC, Devices, EGRESS_IP, EGRESS_MAC, ENCRYPTED_VNI, KERNEL_MAC, KERNEL_VTEP, KERNEL_VTEP_V6,
@@ -224,7 +224,10 @@ impl Hosts {
 /// Loads the object and attaches its programs. `unguarded` counts what `from_underlay` passes to the host.
 fn attach(object: &[u8], side: Side) -> Result<Ebpf> {
     let mut loader = EbpfLoader::new();
-    loader.override_global("TRACE_SAMPLE", &0_u32, true);
+    let constants = constants(0);
+    for (name, value) in &constants {
+        loader.override_global(name, value, true);
+    }
     for name in ["FDB", "FDB_V4", "NEIGH", "MEMBERS", "NETS", "DROPS", "PORTS"] {
         loader.map_max_entries(name, 1024);
     }

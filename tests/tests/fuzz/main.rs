@@ -28,7 +28,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser as _;
 use overlay_common::DropReason;
-use overlay_lab::{Family, has_xdp, interrupt};
+use overlay_lab::{Family, interrupt};
 use overlay_user::kernel::datapath::bpf::xdp_has_metadata;
 
 use self::{
@@ -88,8 +88,7 @@ fn fuzz(options: &Options) -> Result<bool> {
         }
         results.record(&format!("catches {what}"), caught.is_some());
     }
-    let sides: &[Side] =
-        if has_xdp(xdp_has_metadata(), "fuzz by XDP") { &[Side::Tc, Side::Xdp] } else { &[Side::Tc] };
+    let sides = &[Side::Tc, Side::Xdp];
     corpus(sides, &mut results)?;
     services::run(seed, options.end().for_services(), SELF_TEST_FRAMES, &mut results)?;
     paths::run(&grammar, seed, &mut results)?;
@@ -114,9 +113,7 @@ fn fuzz(options: &Options) -> Result<bool> {
         }
     }
     coverage(&outcome, &mut results);
-    if sides.contains(&Side::Xdp) {
-        results.record("XDP decapsulates frames", outcome.by_xdp > 0);
-    }
+    results.record("XDP decapsulates if the kernel has metadata", (outcome.by_xdp > 0) == xdp_has_metadata());
     let Results { passed, failed } = results;
     let word = if failed == 0 { "ok" } else { "FAILED" };
     println!("test result: {word}. {passed} passed; {failed} failed; 0 ignored");

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use overlay_lab::{Family, Host};
 use overlay_tests::support::forwarded;
+use overlay_user::kernel::datapath::bpf::xdp_has_metadata;
 
 use crate::columns::DecapHook;
 
@@ -16,8 +17,9 @@ pub(crate) enum ByXdp {
 
 impl ByXdp {
     /// Why XDP leaves the frames of a column to TC, if it does.
-    pub(crate) const fn refuses(self, inner: Family) -> Option<&'static str> {
+    pub(crate) fn refuses(self, inner: Family) -> Option<&'static str> {
         match (self, inner) {
+            _ if !xdp_has_metadata() => Some("no XDP metadata"),
             (Self::OnlyIpv4(reason), Family::V6) => Some(reason),
             (Self::All, _) | (_, Family::V4) => None,
         }

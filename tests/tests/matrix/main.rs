@@ -9,11 +9,10 @@ mod setup;
 
 use std::process::ExitCode;
 
-use overlay_lab::{Data, Family, aligned, has_xdp};
-use overlay_user::kernel::datapath::bpf::xdp_has_metadata;
+use overlay_lab::{Data, Family, aligned, full, skip};
 
 use self::{
-    columns::{DecapHook, Description},
+    columns::{DecapHook, Description, Remote},
     rows::ROWS,
     setup::Setup,
 };
@@ -30,9 +29,8 @@ fn main() -> ExitCode {
     let mut results = Results::default();
     let mut lines = Vec::new();
     for columns in Description::tables() {
-        if columns[0].hook == DecapHook::Xdp
-            && !has_xdp(xdp_has_metadata(), &format!("matrix, {}", columns[0].table()))
-        {
+        if columns[0].hook == DecapHook::Xdp && matches!(columns[0].far, Remote::Kernel) && !full() {
+            skip(&format!("matrix, {}", columns[0].table()), "too slow for CI; use --full");
             continue;
         }
         lines.push(columns[0].table());

@@ -102,6 +102,36 @@ fn vxlan_is_accepted_only_from_vteps_of_its_network() {
 }
 
 #[test]
+fn xdp_drops_vxlan_from_non_members_in_the_driver() {
+    let mut rogue = Rogue::new("roguexdp");
+    for (mode, past_the_driver) in [("tc", &["6001", "6002"][..]), ("xdp", &[])] {
+        let host = &mut rogue.lab.hosts[0];
+        host.stop_agent().expect("stopped");
+        host.set_node("underlay_mode", mode).expect("set");
+        host.start_agent().expect("started");
+        let (host, valid) = (&rogue.lab.hosts[0], || rogue.valid.clone());
+        // A capture comes after XDP and before TC.
+        let mut capture = Capture::inbound(&host.netns, "eth0", "").expect("a capture");
+        let before = Drops::read(host);
+        let frames = [
+            Vxlan { from: UNKNOWN_PEER, ..valid() }.with(&inner(1, 6001)),
+            Vxlan { from: OTHER_MEMBER, ..valid() }.with(&inner(1, 6002)),
+            Vxlan { vni: 999, ..valid() }.with(&inner(1, 6003)),
+            valid().with(&inner(1, 6999)),
+        ];
+        assert_eq!(rogue.delivered("a", &frames), ["6999"], "{mode}");
+        let drops = [("unknown_vtep", None, 1), ("vtep_not_in_vni", Some(BLUE), 1), ("unknown_vni", None, 1)];
+        before.since(host).assert(&drops, mode);
+        let seen =
+            capture.fields("udp.srcport == 5555", &["udp.dstport"]).expect("tshark").concat().join(" ");
+        let expected = [past_the_driver, &["6003", "6999"]].concat();
+        for marker in ["6001", "6002", "6003", "6999"] {
+            assert_eq!(seen.contains(marker), expected.contains(&marker), "{mode}: {marker} in {seen}");
+        }
+    }
+}
+
+#[test]
 fn vtep_reaches_only_its_own_network() {
     let rogue = Rogue::new("rogue2");
     let red = Vxlan { from: OTHER_MEMBER, vni: RED_VNI, ..rogue.valid.clone() };

@@ -1,8 +1,8 @@
-//! Decapsulation by native XDP on a veth. XDP is used only when it is configured.
+//! Native XDP on a veth. XDP is used only when it is configured, and decapsulates only if the kernel has XDP metadata.
 
 use std::time::Duration;
 
-use overlay_lab::{Datagrams, Host, Lab, has_xdp, output_within, over_v6};
+use overlay_lab::{Datagrams, Host, Lab, output_within, over_v6};
 use overlay_tests::support::{
     BLUE, Drops, addresses, assert_connected, container, forwarded, hosts, hosts_at, links, programs, start,
     wait_for,
@@ -37,16 +37,12 @@ pub(crate) fn attached_xdp(host: &Host) -> Option<(u64, u64)> {
 
 #[test]
 fn xdp_forwards_the_same_as_tc_over_ipv4() {
-    if has_xdp(xdp_has_metadata(), "xdp::xdp_forwards_the_same_as_tc_over_ipv4") {
-        check_forwarding(hosts("xdp", 2));
-    }
+    check_forwarding(hosts("xdp", 2));
 }
 
 #[test]
 fn xdp_forwards_the_same_as_tc_over_ipv6() {
-    if has_xdp(xdp_has_metadata(), "xdp::xdp_forwards_the_same_as_tc_over_ipv6") {
-        check_forwarding(hosts_at("xdpsix", 2, over_v6));
-    }
+    check_forwarding(hosts_at("xdpsix", 2, over_v6));
 }
 
 pub(crate) fn check_forwarding(lab: Lab) {
@@ -68,12 +64,12 @@ pub(crate) fn check_forwarding(lab: Lab) {
             assert_stream_intact(from, to, *ip);
             let (all, by_xdp) = (counted("from_underlay") - all, counted("from_xdp") - by_xdp);
             // A few neighbour discovery packets may bypass XDP.
-            assert!(by_xdp > 100 && all - by_xdp < 10, "{ip}: {by_xdp} of {all} frames");
+            let is_expected = if xdp_has_metadata() { all - by_xdp < 10 } else { by_xdp == 0 };
+            assert!(all > 100 && is_expected, "{ip}: {by_xdp} of {all} frames");
             assert_eq!(QUIC.send(&from.netns, &to.netns, *ip).expect("sent"), 100, "{ip}");
         }
-        assert_eq!(
-            forwarded(host, "to_anchor"),
-            0,
+        assert!(
+            forwarded(host, "to_anchor") == 0 || !xdp_has_metadata(),
             "no tunnel offload state is left for the anchor to clear"
         );
     }
@@ -84,9 +80,6 @@ pub(crate) fn check_forwarding(lab: Lab) {
 
 #[test]
 fn xdp_handles_multi_buffer_packets() {
-    if !has_xdp(xdp_has_metadata(), "xdp::xdp_handles_multi_buffer_packets") {
-        return;
-    }
     let lab = pair(hosts("xdpjumbo", 2), "xdp");
     // A veth accepts a program without frags support only while its own and its peer's MTU fit in a page.
     for host in &lab.hosts {
@@ -107,14 +100,12 @@ pub(crate) fn check_jumbo_packets(lab: &Lab) {
         let (size, to) = ((8950 - headers).to_string(), ip.to_string());
         a.netns.run(&["ping", "-n", "-q", "-c", "3", "-M", "do", "-s", &size, &to]).expect("answered");
     }
-    assert!(forwarded(&lab.hosts[1], "from_xdp") > 100);
+    assert_eq!(forwarded(&lab.hosts[1], "from_xdp") > 100, xdp_has_metadata());
 }
 
 #[test]
 fn xdp_survives_restarts_and_mode_changes() {
-    if has_xdp(xdp_has_metadata(), "xdp::xdp_survives_restarts_and_mode_changes") {
-        check_mode_changes(hosts("xdpmode", 2));
-    }
+    check_mode_changes(hosts("xdpmode", 2));
 }
 
 /// Waits for the attach state. The kernel detaches a program shortly after the last pin of its link is removed
@@ -142,7 +133,7 @@ pub(crate) fn check_mode_changes(lab: Lab) {
         assert_connected(container(&lab, "a"), container(&lab, "b"));
         let by_xdp = forwarded(&lab.hosts[0], "from_xdp");
         assert_stream_intact(container(&lab, "b"), container(&lab, "a"), addresses(1)[0]);
-        assert_eq!(forwarded(&lab.hosts[0], "from_xdp") > by_xdp, attached, "{mode}");
+        assert_eq!(forwarded(&lab.hosts[0], "from_xdp") > by_xdp, attached && xdp_has_metadata(), "{mode}");
     }
     let host = &mut lab.hosts[0];
     host.stop_agent().expect("stopped");
@@ -159,9 +150,6 @@ fn device_with_only_generic_xdp_is_rejected() {
     host.set_node("underlay_mode", "xpd").expect("set");
     assert_refused(host, &["env"], &[], &["overlay.toml:2:", "did you mean \"xdp\"?"]);
     host.set_node("underlay_mode", "xdp").expect("set");
-    if !xdp_has_metadata() {
-        assert_refused(host, &["env"], &[], &["bpf_xdp_adjust_meta", "underlay_mode = \"auto\""]);
-    }
     host.netns.ip("link add link eth0 name mv0 type macvlan").expect("created");
     host.netns.ip("address flush dev eth0").expect("flushed");
     host.netns.ip("address add 10.88.0.1/24 dev mv0").expect("set");

@@ -8,7 +8,6 @@ use netlink_packet_core::{
 use super::{Host, UnderlayError, generic, links::Link};
 use crate::{
     config::UnderlayMode,
-    kernel::datapath::bpf,
     tables::{Ifindex, event::Framing},
 };
 
@@ -29,11 +28,7 @@ impl Host {
             return Ok(false);
         }
         let Some(link) = self.link(ifindex).await? else { return Ok(false) };
-        let uses_xdp = decide(mode, &link, || supports_xdp(ifindex))?;
-        if uses_xdp && !bpf::xdp_has_metadata() {
-            return Err(UnderlayError::NoXdpMetadata);
-        }
-        Ok(uses_xdp)
+        decide(mode, &link, || supports_xdp(ifindex))
     }
 }
 

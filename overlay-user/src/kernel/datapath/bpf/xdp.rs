@@ -16,8 +16,8 @@ use rustix::io::Errno;
 use super::errors::{attach, failed};
 use crate::{kernel::datapath::DatapathError, tables::Hook};
 
-/// Whether XDP can prepend metadata for `from_underlay`. Some hardened kernels forbid it (seen on a 6.18 that offers
-/// `bpf_xdp_adjust_meta` to no program type).
+/// Whether XDP can prepend metadata for `from_underlay`, and so decapsulate. Some hardened kernels forbid it (seen on a
+/// 6.18 that offers `bpf_xdp_adjust_meta` to no program type).
 pub fn has_metadata() -> bool {
     static FOUND: LazyLock<bool> = LazyLock::new(|| {
         // If the probe itself is not permitted, loading the programs reports that later.
