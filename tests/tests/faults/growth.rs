@@ -2,6 +2,7 @@
 
 mod crowd;
 mod failures;
+mod programs;
 
 use std::{net::IpAddr, time::Duration};
 

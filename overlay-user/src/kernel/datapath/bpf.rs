@@ -207,6 +207,7 @@ impl Bpf {
     }
 
     fn attach(&mut self, hook: Hook) -> Result<(), DatapathError> {
+        stage::ensure_loaded(&self.pins, self.stage, &self.options, hook.program)?;
         let first = if let Stage::All { complete: whole, untouched: true } = self.stage {
             self.maps.copy_counters(&self.pins.maps(Set::Current))?;
             self.copy_state()?;

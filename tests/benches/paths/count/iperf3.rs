@@ -66,7 +66,11 @@ impl Process {
     fn start(netns: &Path, arguments: &[&str]) -> Result<Self> {
         let mut command = inside(netns);
         // Each end would complain when the other is killed.
-        command.args(["iperf3", "--interval", "0"]).args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .args(["iperf3", "--interval", "0"])
+            .args(arguments)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         command.spawn().map(Self).context("cannot start iperf3")
     }
 

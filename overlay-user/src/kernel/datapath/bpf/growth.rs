@@ -104,7 +104,7 @@ impl Bpf {
             let map = MapData::from_pin(from.join(layout.0)).map_err(on_map(layout.0))?;
             map.pin(to.join(layout.0)).map_err(|error| refused_by_kernel(&error))?;
         }
-        let trace = load::load(&to, &progs, &self.options, capacities)?;
+        let trace = load::load(&self.pins, (Set::Larger, Set::Larger), &self.options, capacities)?;
         for layout in LAYOUTS.iter().filter(|layout| !is_shared(layout.0)) {
             if let Capacity::Grows { .. } = layout.4 {
                 copy(&from.join(layout.0), &to.join(layout.0)).map_err(refused(layout.0))?;

@@ -2,7 +2,7 @@
 //! `links/PROGRAM@DEVICE`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     os::fd::{AsFd as _, AsRawFd as _},
     path::{Path, PathBuf},
@@ -109,6 +109,11 @@ pub(super) fn installed(pins: &Pins) -> Result<BTreeMap<Hook, (u32, AttachMode)>
     Ok(hooks)
 }
 
+/// The programs that have a pinned link.
+pub(super) fn linked(pins: &Pins) -> Result<BTreeSet<Program>, DatapathError> {
+    Ok(pinned(pins)?.into_iter().map(|(program, ..)| program).collect())
+}
+
 /// The hooks that run one of the programs pinned in `progs`, each with its attach mode.
 pub(super) fn running(pins: &Pins, progs: &Path) -> Result<Vec<(Hook, AttachMode)>, DatapathError> {
     let ids: Vec<u32> = PROGRAMS.into_iter().filter_map(|program| meta::id(progs, program)).collect();
@@ -178,7 +183,7 @@ fn program_at(path: &Path, program: Program, device: &str) -> Result<Option<(Ifi
     let id = if clsact::is_marker(path) {
         clsact::program_at(program, ifindex)?
     } else {
-        link::program_at(path, program, ifindex)
+        link::program_at(path, program, ifindex).map_err(failed("use the pinned links"))?
     };
     Ok(id.map(|id| (ifindex, id)))
 }

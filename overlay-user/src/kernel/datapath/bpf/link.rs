@@ -1,30 +1,40 @@
 //! Reads the device and program of a pinned link.
 
 use std::{
-    fs,
+    fs, io,
     os::fd::{AsFd as _, AsRawFd as _},
     path::Path,
 };
 
-use aya::maps::MapData;
+use aya::maps::{MapData, MapError};
+use rustix::io::Errno;
 
 use super::hooks::AttachMode;
 use crate::tables::{Ifindex, Program};
 
-/// The program ID of a pinned link; `None` if the link is no longer on that device or has the wrong type.
+/// The program ID of a pinned link; `None` if the link is no longer on that device or has the wrong type. A lack
+/// of memory or descriptors is an error, because the pin of a stale link is removed.
 ///
 /// Reads the link's entry in `/proc/self/fdinfo` (`bpf_tcx_link_fdinfo` and its equivalents). Querying the device and
 /// then opening its programs by ID would need `CAP_SYS_ADMIN` (`bpf_prog_get_fd_by_id`).
-pub(super) fn program_at(path: &Path, program: Program, ifindex: Ifindex) -> Option<u32> {
+pub(super) fn program_at(path: &Path, program: Program, ifindex: Ifindex) -> io::Result<Option<u32>> {
     let kind = AttachMode::Tcx.for_program(program).name();
     // `BPF_OBJ_GET` opens a pin of any type.
-    let opened = MapData::from_pin(path).ok()?;
+    let opened = match MapData::from_pin(path) {
+        Ok(opened) => opened,
+        Err(MapError::SyscallError(call)) if is_exhausted(&call.io_error) => return Err(call.io_error),
+        Err(_) => return Ok(None),
+    };
     let entry = format!("/proc/self/fdinfo/{}", opened.fd().as_fd().as_raw_fd());
-    let (device, id) = parse_fdinfo(&fs::read_to_string(entry).ok()?, kind)?;
+    let Some((device, id)) = parse_fdinfo(&fs::read_to_string(entry)?, kind) else { return Ok(None) };
     // A detached link, or one whose device was deleted, reports ifindex 0. A netkit link reports the peer's ifindex
     // inside the container.
     let is_attached = if program == Program::FromNetkit { device != 0 } else { device == ifindex.0 };
-    is_attached.then_some(id)
+    Ok(is_attached.then_some(id))
+}
+
+fn is_exhausted(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOMEM | Errno::MFILE | Errno::NFILE))
 }
 
 /// Parses the ifindex and program ID from the fdinfo of a link of this type.

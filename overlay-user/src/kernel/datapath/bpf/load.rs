@@ -1,7 +1,7 @@
 //! Loads the BPF object and pins its maps and programs.
 
 use std::{
-    mem,
+    io, mem,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -18,8 +18,9 @@ use super::{
     capacities::Capacities,
     connections,
     errors::{refused_by_kernel, unsupported},
-    hooks::PROGRAMS,
-    layouts::LAYOUTS,
+    hooks::{self, PROGRAMS},
+    layouts::{Fit, LAYOUTS},
+    pins::{Pins, Set},
     xdp,
 };
 use crate::{
@@ -58,14 +59,48 @@ pub fn constants(trace_sample: u32) -> [(&'static str, u32); 3] {
 /// The program that transmits the agent's frames.
 const SENDER: &str = "send";
 
-/// Loads the object over the maps pinned in `maps`, creating missing ones with these capacities, and pins the programs
-/// in `progs`, which must be empty. Returns a trace reader if tracing is enabled.
+/// The programs that most hosts never attach. Loading them only when needed saves a third of the verifier's time.
+pub(super) const ON_DEMAND: [Program; 4] =
+    [Program::FromWireguard, Program::FromL3, Program::ToL3, Program::XdpUnderlay];
+
+/// Loads the object over the maps of one set, creating missing ones with these capacities, and pins the programs in
+/// another, which must have none. Returns a trace reader if tracing is enabled.
 pub(super) fn load(
-    maps: &Path,
-    progs: &Path,
+    pins: &Pins,
+    (maps, progs): (Set, Set),
     options: &OpenOptions,
     capacities: &Capacities,
 ) -> Result<Option<TraceReader>, DatapathError> {
+    let (mut ebpf, progs) = (open(&pins.maps(maps), options, capacities)?, pins.progs(progs));
+    let (linked, is_traced) = (hooks::linked(pins)?, options.trace_sample > 0);
+    // A program that is loaded later would trace to another ring buffer.
+    let is_needed = |program: &Program| is_traced || !ON_DEMAND.contains(program) || linked.contains(program);
+    for program in PROGRAMS.into_iter().filter(is_needed) {
+        pin(&mut ebpf, program, &progs)?;
+    }
+    let sender: &mut SchedClassifier = program_of(&mut ebpf, SENDER)?;
+    sender.load().map_err(|error| refused_by_kernel(&error))?;
+    sender.pin(progs.join(SENDER)).map_err(|error| refused_by_kernel(&error))?;
+    Ok(if is_traced { TraceReader::new(&mut ebpf) } else { None })
+}
+
+/// Loads one more program over existing maps, and pins it in `progs`.
+pub(super) fn add(
+    maps: &Path,
+    progs: &Path,
+    options: &OpenOptions,
+    program: Program,
+) -> Result<(), DatapathError> {
+    // The loader would create a missing map, which the other programs do not use.
+    if let Some(layout) = LAYOUTS.iter().find(|layout| !matches!(layout.fit(maps), Fit::Same(_))) {
+        let reason = format!("the pin of the map {} was removed or replaced; restart the agent", layout.0);
+        return Err(refused_by_kernel(&io::Error::other(reason)));
+    }
+    pin(&mut open(maps, options, &Capacities::initial())?, program, progs)
+}
+
+/// Opens the object with the maps pinned in a directory, creating missing ones.
+fn open(maps: &Path, options: &OpenOptions, capacities: &Capacities) -> Result<Ebpf, DatapathError> {
     let mut loader = EbpfLoader::new();
     // The programs use no kernel types, so the kernel's BTF is freed before the maps are created.
     loader.btf(None);
@@ -79,25 +114,23 @@ pub(super) fn load(
     for (name, value) in &constants {
         loader.override_global(name, value, true);
     }
-    let mut ebpf = loader.load(OBJECT).map_err(|error| refused_by_kernel(&error))?;
-    for program in PROGRAMS {
-        let pin = progs.join(program.name());
-        if program == Program::XdpUnderlay {
-            let loaded: &mut Xdp = program_of(&mut ebpf, program.name())?;
-            loaded.load().map_err(|error| refused_by_kernel(&error))?;
-            verify(loaded, program)?;
-            loaded.pin(pin).map_err(|error| refused_by_kernel(&error))?;
-        } else {
-            let loaded: &mut SchedClassifier = program_of(&mut ebpf, program.name())?;
-            loaded.load().map_err(|error| refused_by_kernel(&error))?;
-            verify(loaded, program)?;
-            loaded.pin(pin).map_err(|error| refused_by_kernel(&error))?;
-        }
+    loader.load(OBJECT).map_err(|error| refused_by_kernel(&error))
+}
+
+/// Loads and tests a program, and pins it in a directory.
+fn pin(ebpf: &mut Ebpf, program: Program, progs: &Path) -> Result<(), DatapathError> {
+    let pin = progs.join(program.name());
+    if program == Program::XdpUnderlay {
+        let loaded: &mut Xdp = program_of(ebpf, program.name())?;
+        loaded.load().map_err(|error| refused_by_kernel(&error))?;
+        verify(loaded, program)?;
+        loaded.pin(pin).map_err(|error| refused_by_kernel(&error))
+    } else {
+        let loaded: &mut SchedClassifier = program_of(ebpf, program.name())?;
+        loaded.load().map_err(|error| refused_by_kernel(&error))?;
+        verify(loaded, program)?;
+        loaded.pin(pin).map_err(|error| refused_by_kernel(&error))
     }
-    let sender: &mut SchedClassifier = program_of(&mut ebpf, SENDER)?;
-    sender.load().map_err(|error| refused_by_kernel(&error))?;
-    sender.pin(progs.join(SENDER)).map_err(|error| refused_by_kernel(&error))?;
-    Ok(if options.trace_sample > 0 { TraceReader::new(&mut ebpf) } else { None })
 }
 
 /// The destination of a frame that the agent sends.

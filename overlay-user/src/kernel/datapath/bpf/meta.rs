@@ -15,7 +15,7 @@ use overlay_common::{
 use super::{
     errors::{failed, on_map, refused_by_kernel},
     layouts::{Fit, LAYOUTS, Layout},
-    load::OBJECT,
+    load::{OBJECT, ON_DEMAND},
 };
 use crate::{kernel::datapath::DatapathError, tables::Program, util::files::ignore_missing};
 
@@ -101,6 +101,20 @@ pub(super) fn begin(maps: &Path) -> Result<(), DatapathError> {
     write(maps, &Meta { object: 0, ..read(maps).unwrap_or(Meta::EMPTY) })
 }
 
+/// Records a program that `load` adds to the active set. If `overlay upgrade` has meanwhile swapped in the programs of
+/// another object, the set is now mixed, and the next start replaces it.
+pub(super) fn extend(
+    maps: &Path,
+    progs: &Path,
+    load: impl FnOnce() -> Result<(), DatapathError>,
+) -> Result<(), DatapathError> {
+    let Some(meta) = read(maps).filter(|meta| meta.object == object_hash()) else {
+        return begin(maps).and_then(|()| load());
+    };
+    load()?;
+    write(maps, &Meta { programs: program_ids(progs).unwrap_or_default(), ..meta })
+}
+
 /// Records the pinned set as this version's.
 pub(super) fn finish(maps: &Path, progs: &Path, trace_sample: u32) -> Result<(), DatapathError> {
     let fits: Vec<Fit> = LAYOUTS.iter().map(|layout| layout.fit(maps)).collect();
@@ -109,11 +123,11 @@ pub(super) fn finish(maps: &Path, progs: &Path, trace_sample: u32) -> Result<(),
     write(maps, &meta)
 }
 
-/// The IDs of the pinned programs, in the order of `RECORDED`; `None` if one is missing.
+/// The IDs of the pinned programs, in the order of `RECORDED`; `None` if one that every set has is missing.
 fn program_ids(progs: &Path) -> Option<[u32; META_PROGRAMS]> {
     let mut ids = [0; META_PROGRAMS];
     for (slot, program) in ids.iter_mut().zip(RECORDED) {
-        *slot = id(progs, program)?;
+        *slot = id(progs, program).or(ON_DEMAND.contains(&program).then_some(0))?;
     }
     Some(ids)
 }

@@ -10,10 +10,10 @@ use super::{
     connections,
     errors::{on_map, refused_by_kernel},
     layouts::{Fit, LAYOUTS},
-    load,
+    load, meta,
     pins::{Pins, Set},
 };
-use crate::kernel::datapath::DatapathError;
+use crate::{kernel::datapath::DatapathError, tables::Program};
 
 /// The parts of the datapath that are staged but not yet active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,22 @@ pub(super) fn stage_next(
             map.pin(to.join(name)).map_err(|error| refused_by_kernel(&error))?;
         }
     }
-    load::load(&pins.maps(maps), &pins.progs(Set::Next), options, &Capacities::initial())
+    load::load(pins, (maps, Set::Next), options, &Capacities::initial())
+}
+
+/// Loads a program that the set in use lacks.
+pub(super) fn ensure_loaded(
+    pins: &Pins,
+    stage: Stage,
+    options: &OpenOptions,
+    program: Program,
+) -> Result<(), DatapathError> {
+    let (maps, progs) = (pins.maps(stage.maps()), pins.progs(stage.progs()));
+    if progs.join(program.name()).exists() {
+        return Ok(());
+    }
+    let load = || load::add(&maps, &progs, options, program);
+    if stage == Stage::Committed { meta::extend(&maps, &progs, load) } else { load() }
 }
 
 /// Whether a new set can use the connection table that is pinned in a directory.
