@@ -24,15 +24,16 @@ fn the_trace_and_programs_loaded_on_demand_outlast_a_growth() {
     let vteps = vec![Ipv4Addr::new(10, 200, 0, 1).into()];
     lab.cluster.nodes.push(Node { name: "far".to_owned(), vteps, external: true, ..Node::default() });
     lab.write_cluster().expect("written");
-    let key = ("from_l3".to_owned(), "tun0".to_owned());
-    wait_for("from_l3 is attached", TIMEOUT, || host_programs(&lab.hosts[0]).contains_key(&key));
+    wait_installed(&lab, "nodes", 3);
     let host = &mut lab.hosts[0];
     let before = host_programs(host);
+    assert!(before.contains_key(&("from_l3".to_owned(), "tun0".to_owned())), "{before:?}");
     host.kill_agent().expect("killed");
     host.start_agent().expect("started");
     assert_eq!(host_programs(host), before, "a restart adopts it");
 
-    let networks = capacity(host, "NETS");
+    // Enough for both a hash map and an array to grow.
+    let networks = capacity(host, "FDB_V4") / 256;
     lab.write_cluster_text(&crowd::with_networks(&lab, networks)).expect("written");
     wait_installed(&lab, "networks", networks + 2);
     assert_eq!(lab.hosts.iter().map(growths).collect::<Vec<_>>(), [1, 1]);

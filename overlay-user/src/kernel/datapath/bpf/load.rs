@@ -59,9 +59,8 @@ pub fn constants(trace_sample: u32) -> [(&'static str, u32); 3] {
 /// The program that transmits the agent's frames.
 const SENDER: &str = "send";
 
-/// The programs that most hosts never attach. Loading them only when needed saves a third of the verifier's time.
-pub(super) const ON_DEMAND: [Program; 4] =
-    [Program::FromWireguard, Program::FromL3, Program::ToL3, Program::XdpUnderlay];
+/// The programs that most hosts never attach. Loading them only when needed shortens each start and growth.
+pub(super) const ON_DEMAND: [Program; 3] = [Program::FromL3, Program::ToL3, Program::XdpUnderlay];
 
 /// Loads the object over the maps of one set, creating missing ones with these capacities, and pins the programs in
 /// another, which must have none. Returns a trace reader if tracing is enabled.
