@@ -257,6 +257,12 @@ impl Ip16 {
         high == 0 && low & Self::V4_TAG_MASK == Self::V4_TAG
     }
 
+    /// Whether this is an IPv6 address in `fe80::/64`.
+    #[inline(always)]
+    pub const fn is_link_local(self) -> bool {
+        self.halves().0 == Self::LINK_LOCAL
+    }
+
     /// Whether this is an IPv6 multicast address (RFC 4291 section 2.7).
     #[inline(always)]
     pub const fn is_v6_multicast(self) -> bool {

@@ -26,11 +26,15 @@ pub enum Counter {
     PingAnswered = 9,
     /// Packets forwarded by a gateway; also counted by destination.
     Routed = 10,
+    /// Packets from containers sent to another node without outer headers; they do not count as `ToUnderlay`.
+    ToDirect = 11,
+    /// Packets that arrived without outer headers; those that are delivered also count as `FromUnderlay`.
+    FromDirect = 12,
 }
 
 impl Counter {
     /// All counters, in numeric order.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::ToUnderlay,
         Self::ToLocal,
         Self::FromUnderlay,
@@ -42,6 +46,8 @@ impl Counter {
         Self::Refused,
         Self::PingAnswered,
         Self::Routed,
+        Self::ToDirect,
+        Self::FromDirect,
     ];
 
     /// The name used in listings and metrics.
@@ -58,6 +64,8 @@ impl Counter {
             Self::Refused => "refused",
             Self::PingAnswered => "ping_answered",
             Self::Routed => "routed",
+            Self::ToDirect => "to_direct",
+            Self::FromDirect => "from_direct",
         }
     }
 }

@@ -71,6 +71,9 @@ drop_reasons! {
     Unheard = 35, "unheard", "an IGMP or MLD message that did not fit in the agent's queue";
     TableFull = 36, "table_full", "a new TCP connection while the connection table, or the external clients' quota of it, is full";
     NoSourcePort = 37, "no_source_port", "a new flow for which no free source port was found";
+    SpoofedDirect = 38, "spoofed_direct", "a directly routed packet that did not come from the MAC address of its source's node";
+    DirectFromHost = 39, "direct_from_host", "an outgoing packet between two addresses of a directly routed network that the BPF programs did not send";
+    DirectProbe = 40, "direct_probe", "a probe for direct routing for a network that this node no longer routes directly, or not from the MAC address of its source's node";
 }
 
 impl DropReason {

@@ -170,6 +170,12 @@ impl FrameV6 {
         if is_v6 && matches!(self.next, protocol::TCP | protocol::UDP) { Some(self.next) } else { None }
     }
 
+    /// Whether it may be neighbour discovery, which has a hop limit of 255 (RFC 4861 section 3.1).
+    #[inline(always)]
+    pub const fn may_be_nd(&self) -> bool {
+        self.hop_limit == u8::MAX && self.protocol().is_none()
+    }
+
     /// Traffic class.
     #[inline(always)]
     pub const fn tos(&self) -> u8 {

@@ -16,6 +16,7 @@ pub mod checksum;
 pub mod conntrack;
 mod copy;
 mod counter;
+pub mod direct;
 mod drop;
 pub mod ecn;
 pub mod entropy;

@@ -79,7 +79,7 @@ map_type! {
         pub anchor_v4: u32,
         /// Interface index of the IPv6 anchor, host order; 0 while there is none.
         pub anchor_v6: u32,
-        /// Bits of `NodeConfig::SHARED` and `NodeConfig::SHARED_VNI`.
+        /// Bits of `NodeConfig::SHARED`, `SHARED_VNI` and `DIRECT`.
         pub flags: u32,
         /// Interface indexes of the devices through which other nodes are reached; unused slots are 0.
         pub uplinks: [u32; MAX_UPLINKS],
@@ -91,6 +91,8 @@ impl NodeConfig {
     pub const SHARED: u32 = 1;
     /// Flag: some network has `Net::SHARED_VNI`.
     pub const SHARED_VNI: u32 = 2;
+    /// Flag: `ROUTES` has routes from the underlay.
+    pub const DIRECT: u32 = 4;
 
     /// Creates the configuration of a node with at most one VTEP address per family and no anchors; `udp_port` in host
     /// order.
@@ -172,7 +174,7 @@ map_type! {
     /// The value of `PORTS`, whose key is the interface index of a port's host side.
     pub struct Port {
         vni: u32,
-        /// Bits of `Port::ALLOW_*`, `INGRESS` and `EGRESS`.
+        /// Bits of `Port::ALLOW_*`, `INGRESS`, `EGRESS` and `DIRECT`.
         pub flags: u32,
         /// Allowed source MAC addresses, its own first; unused slots are zero.
         pub macs: [MacAddr; PORT_MACS],
@@ -194,6 +196,8 @@ impl Port {
     pub const INGRESS: u32 = 4;
     /// The host's own port, used for the network's egress. Replies from outside may enter through it.
     pub const EGRESS: u32 = 8;
+    /// Packets from the endpoint's own addresses may be routed directly.
+    pub const DIRECT: u32 = 16;
 
     /// Creates a port with no slice; `None` if it exceeds `PORT_MACS` or `PORT_PREFIXES`.
     pub fn new(vni: Vni, macs: &[MacAddr], prefixes: &[Prefix], flags: u32) -> Option<Self> {

@@ -31,6 +31,9 @@ pub const ANCHOR: u32 = 0x6f76_1000;
 /// The mark of a checksum probe from the agent, which `to_underlay` encapsulates.
 pub const PROBE: u32 = 0x6f76_2000;
 
+/// The mark of a direct probe from the agent, which `to_underlay` decapsulates.
+pub const DIRECT_PROBE: u32 = PROBE | 1;
+
 /// The only bits that our firewall rules write. They do so as a packet leaves through the host's interface in a
 /// network, and keep the other bits, which belong to other software.
 pub const FIREWALL_MASK: u32 = 0xff00_0000;

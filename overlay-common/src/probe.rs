@@ -11,6 +11,9 @@
 //!
 //! An anchor probe is such a datagram with a broadcast MAC address. When it returns, it passes the host's firewall and the
 //! anchor, like the frames for a container that forwards.
+//!
+//! A request may also ask whether the other node accepts a network's packets without outer headers. Earlier versions
+//! reflect the question unanswered, which means no.
 
 use network_types::{
     ip::{Ipv4Hdr, Ipv6Hdr},
@@ -18,7 +21,7 @@ use network_types::{
 };
 
 use crate::{
-    MacAddr, Vni,
+    Vni,
     header::{Eth, Header as _},
     vxlan::{self, OuterV4, OuterV6},
 };
@@ -30,8 +33,12 @@ const ETHERTYPE: [u8; 2] = [0x88, 0xb5];
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    /// Its inner Ethernet header.
-    eth: Eth,
+    /// The VNI that a request asks about, big-endian, or 0. It takes the place of the MAC addresses.
+    direct_vni: [u8; 4],
+    /// Nonzero in a reply from a node that routes that network directly.
+    accepts_direct: u8,
+    pad: [u8; 7],
+    ethertype: [u8; 2],
     /// `REQUEST` or `REPLY`.
     kind: [u8; 2],
     /// The UDP port of the requesting socket, big-endian.
@@ -48,14 +55,44 @@ const REPLY: [u8; 2] = [0, 2];
 impl Probe {
     /// Creates a request from the socket with this UDP port.
     pub const fn new(port: u16, number: u64) -> Self {
-        let eth = Eth { dst: MacAddr::ZERO, src: MacAddr::ZERO, ethertype: ETHERTYPE };
-        Self { eth, kind: REQUEST, port: port.to_be_bytes(), number: number.to_be_bytes() }
+        Self {
+            direct_vni: [0; 4],
+            accepts_direct: 0,
+            pad: [0; 7],
+            ethertype: ETHERTYPE,
+            kind: REQUEST,
+            port: port.to_be_bytes(),
+            number: number.to_be_bytes(),
+        }
+    }
+
+    /// Makes the request ask whether the other node routes a network directly.
+    #[must_use]
+    pub const fn asking_about(self, vni: Vni) -> Self {
+        Self { direct_vni: vni.get().to_be_bytes(), ..self }
+    }
+
+    /// The VNI that the request asks about, in host order; 0 for none.
+    #[inline(always)]
+    pub const fn direct_vni(&self) -> u32 {
+        u32::from_be_bytes(self.direct_vni)
+    }
+
+    /// Answers that question with yes.
+    #[inline(always)]
+    pub const fn accept_direct(&mut self) {
+        self.accepts_direct = 1;
+    }
+
+    /// The answer in a reply.
+    pub const fn accepts_direct(&self) -> bool {
+        self.accepts_direct != 0
     }
 
     /// Whether it is a request or a reply; `None` if the frame is not a probe.
     #[inline(always)]
     pub fn is_request(&self) -> Option<bool> {
-        match (self.eth.ethertype, self.kind) {
+        match (self.ethertype, self.kind) {
             (ETHERTYPE, REQUEST) => Some(true),
             (ETHERTYPE, REPLY) => Some(false),
             _ => None,
@@ -89,7 +126,9 @@ impl Probe {
     /// Serialises the probe.
     pub fn to_bytes(self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
-        bytes[12..14].copy_from_slice(&self.eth.ethertype);
+        bytes[..4].copy_from_slice(&self.direct_vni);
+        bytes[4] = self.accepts_direct;
+        bytes[12..14].copy_from_slice(&self.ethertype);
         bytes[14..16].copy_from_slice(&self.kind);
         bytes[16..18].copy_from_slice(&self.port);
         bytes[18..].copy_from_slice(&self.number);
@@ -98,12 +137,7 @@ impl Probe {
 
     /// Parses a frame as a reply; `None` if it is anything else.
     pub fn parse_reply(bytes: &[u8]) -> Option<Self> {
-        let (_, rest) = bytes.get(..Self::LEN)?.split_at(12);
-        let mut probe = Self::new(0, 0);
-        probe.eth.ethertype = [rest[0], rest[1]];
-        probe.kind = [rest[2], rest[3]];
-        probe.port = [rest[4], rest[5]];
-        probe.number.copy_from_slice(&rest[6..]);
+        let probe = *Self::of(bytes.first_chunk::<{ Self::LEN }>()?);
         (probe.is_request() == Some(false)).then_some(probe)
     }
 }

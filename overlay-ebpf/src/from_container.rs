@@ -17,7 +17,7 @@ use overlay_common::{
 
 use self::check::{CHECKED, REPLY, UNKNOWN_NEIGH};
 use crate::{
-    Dropped, Verdict, deliver, encap, fast_path,
+    Dropped, Verdict, deliver, direct, encap, fast_path,
     inner::Flow,
     maps, multicast,
     packet::{Family, Packet},
@@ -57,7 +57,16 @@ pub(crate) fn run_netkit(ctx: &TcContext) -> Result<Verdict, Dropped> {
     let Ok(port) = maps::port(pkt.ifindex()) else { return Ok(Verdict::Pass) };
     let Some((mac, flow)) = fast_path::check(&pkt, port) else { return Ok(Verdict::Pass) };
     let Some((vni, fdb)) = fast_path::decide(&pkt, port, mac, &flow, false) else { return Ok(Verdict::Pass) };
-    encap::send(pkt, vni, fdb, &flow).map_err(|reason| Dropped { vni: port.vni(), reason })
+    to_node(pkt, port, (vni, fdb), &flow).map_err(|reason| Dropped { vni: port.vni(), reason })
+}
+
+/// Sends a frame to the node of a remote FDB entry.
+#[inline(always)]
+fn to_node(pkt: Packet<'_>, port: &Port, (vni, fdb): (u32, Fdb), flow: &Flow) -> Result<Verdict, DropReason> {
+    if direct::send::try_send(&pkt, port, vni, fdb)? {
+        return Ok(Verdict::Redirected);
+    }
+    encap::send(pkt, vni, fdb, flow)
 }
 
 #[inline(always)]
@@ -86,7 +95,9 @@ fn frame(pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
 #[inline(always)]
 fn act(pkt: Packet<'_>, port: &Port, decision: Decision, flow: &Flow) -> Result<Verdict, DropReason> {
     match decision {
-        Decision::Forward(vni, fdb) if fdb.delivery() == Fdb::UNDERLAY => encap::send(pkt, vni, fdb, flow),
+        Decision::Forward(vni, fdb) if fdb.delivery() == Fdb::UNDERLAY => {
+            to_node(pkt, port, (vni, fdb), flow)
+        }
         Decision::Forward(_, fdb) => {
             let verdict = deliver::to_endpoint(pkt, fdb, flow.family != Family::Other)?;
             maps::count(Counter::ToLocal);

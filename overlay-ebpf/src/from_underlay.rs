@@ -9,7 +9,13 @@ use overlay_common::{
 };
 
 use self::slow_path::{DELIVER, DELIVER_UNPARSED, FLOOD_REQUEST, PASS, PROBE, REDIRECTED, REPLICATE};
-use crate::{Dropped, Verdict, deliver, fast_path, maps, multicast, outer, packet::Packet, stage};
+use crate::{
+    Dropped, Verdict,
+    context::Hop,
+    deliver, direct, fast_path, maps, multicast, outer,
+    packet::Packet,
+    stage::{self, Outcome},
+};
 
 #[inline(always)]
 pub(crate) fn run(ctx: &TcContext) -> Result<Verdict, Dropped> {
@@ -49,6 +55,12 @@ fn receive<const DECRYPTED: bool>(pkt: Packet<'_>) -> Result<Verdict, Dropped> {
         let dropped = |reason| Dropped { vni: to.vni, reason };
         return deliver(fast_path::decapsulate(pkt, &to).map_err(dropped)?, to.fdb, true).map_err(dropped);
     }
+    if !DECRYPTED && direct::is_enabled() {
+        let outcome = direct::receive::check(pkt.skb());
+        if outcome != direct::receive::NOT_DIRECT {
+            return finish_direct(pkt, outcome);
+        }
+    }
     let shares_vni = maps::config().is_ok_and(|config| config.flags & NodeConfig::SHARED_VNI != 0);
     if !DECRYPTED && shares_vni && slow_path::shared_vni(pkt.skb()) == PASS {
         return Ok(Verdict::Pass);
@@ -72,6 +84,18 @@ fn receive<const DECRYPTED: bool>(pkt: Packet<'_>) -> Result<Verdict, Dropped> {
         _ => Err(DropReason::KernelRefused),
     };
     verdict.map_err(dropped)
+}
+
+/// Acts on the outcome for a packet without outer headers.
+#[inline(always)]
+fn finish_direct(pkt: Packet<'_>, outcome: Outcome) -> Result<Verdict, Dropped> {
+    let Hop { vni, fdb, .. } = maps::context().map_err(Dropped::without_vni)?.hop;
+    let verdict = match stage::result(outcome) {
+        Ok(direct::receive::ACCEPTED) => deliver(pkt, fdb, true),
+        Ok(_) => stage::result(direct::probe::reply(pkt.skb())).map(|_| Verdict::Redirected),
+        Err(reason) => Err(reason),
+    };
+    verdict.map_err(|reason| Dropped { vni, reason })
 }
 
 #[inline(always)]

@@ -11,6 +11,8 @@
 //! `to_underlay` runs on the underlay's egress and drops VXLAN for our networks that these programs did not build.
 //! `from_l3` and `to_l3` replace the two underlay programs on devices without Ethernet headers (WireGuard, GRE, PPP).
 //!
+//! Between nodes whose path allows it, a network with direct routing leaves the outer headers out (`direct`).
+//!
 //! On encrypted networks, `from_container` redirects the encapsulated frame to our WireGuard device. On the receiving
 //! node `from_wireguard` replaces `from_underlay`.
 //!
@@ -23,6 +25,7 @@ mod context;
 mod decap;
 mod deliver;
 mod dhcp;
+mod direct;
 mod encap;
 mod fast_path;
 mod from_anchor;

@@ -1,6 +1,7 @@
 //! The BPF maps and their accessors.
 
 mod connections;
+mod direct;
 mod multicast;
 mod services;
 
@@ -23,6 +24,7 @@ pub(crate) use self::{
         Added, Slot, Stored, conntrack_config, fragment, port_tracking, reached_limit, refuse, seconds,
         set_fragment, track_port,
     },
+    direct::{is_direct_net, is_direct_path},
     multicast::{charge_rate, copies, has_multicast, is_within_rate, listener, message, submit},
     services::{affinity, backend, count_flow, serving, set_affinity, vip},
 };

@@ -37,7 +37,11 @@ pub(crate) fn run(pkt: Packet<'_>, outer: &Outer) -> Result<Verdict, DropReason>
 /// Replies to a probe.
 #[inline(always)]
 fn reply(mut pkt: Packet<'_>, outer: &Outer) -> Result<Verdict, DropReason> {
-    pkt.at_mut::<Probe>(outer.inner)?.make_reply();
+    let probe = pkt.at_mut::<Probe>(outer.inner)?;
+    probe.make_reply();
+    if maps::is_direct_net(probe.direct_vni()) {
+        probe.accept_direct();
+    }
     send_back(pkt, outer)
 }
 

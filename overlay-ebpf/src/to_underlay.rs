@@ -1,4 +1,4 @@
-//! Egress check on the underlay device: only our programs may send VXLAN for our networks.
+//! Egress check on the underlay device: only our programs may send VXLAN or direct packets for our networks.
 //!
 //! A container with a second interface can send UDP to another node's VXLAN port. If the host masquerades it, the
 //! packet leaves with the VTEP address, and the other node would accept it.
@@ -19,7 +19,7 @@ use overlay_common::{
 };
 
 use crate::{
-    Dropped, Verdict, maps,
+    Dropped, Verdict, direct, maps,
     outer::{self, Chain},
     packet::Packet,
     probe,
@@ -42,6 +42,14 @@ pub(crate) fn run<const LINK: usize>(ctx: &TcContext) -> Result<Verdict, Dropped
     // An L3 device has no NIC that could corrupt a checksum, and the agent sends no checksum probes there.
     if LINK != 0 && pkt.mark() == mark::PROBE {
         return probe::tunnel(pkt).map_err(Dropped::without_vni);
+    }
+    if LINK != 0 && direct::is_enabled() {
+        if pkt.mark() == mark::DIRECT_PROBE {
+            return direct::probe::unwrap(pkt).map_err(Dropped::without_vni);
+        }
+        if let vni @ 1.. = direct::guard::forged_vni(pkt.skb()) as u32 {
+            return Err(Dropped { vni, reason: DropReason::DirectFromHost });
+        }
     }
     let Some(datagram) = to_our_port::<LINK>(&pkt) else { return Ok(Verdict::Pass) };
     // A frame that entered at a port was redirected by our program, since the host stack receives nothing from ports.

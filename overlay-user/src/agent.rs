@@ -1,7 +1,7 @@
 //! The node agent: follows the cluster engine, keeps the kernel at the desired state, and serves the API.
 //!
 //! The agent consists of parts that own their state: `underlay`, `endpoints`, `encryption`, `firewall`, `multicast`,
-//! `host_routes`, `recovery`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`,
+//! `direct`, `host_routes`, `recovery`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`,
 //! which `wiring` defines. The event loop here and the API handlers in `control` share the `Agent` behind one lock.
 
 mod clock;
@@ -9,6 +9,7 @@ mod configure;
 mod control;
 #[cfg(feature = "decoders")]
 pub mod decoders;
+mod direct;
 mod encryption;
 mod endpoints;
 mod firewall;
@@ -121,6 +122,7 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
         let agent = Arc::clone(&shared);
         async move { agent.lock().await.handle_multicast(&input) }
     }));
+    tokio::spawn(renew_direct_paths(Arc::clone(&agent)));
     tracing::info!(node = config.node.name, "running");
     let mut notify = Notify::from_env();
     notify.ready();
@@ -132,6 +134,14 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
     api.await?.context("the API socket failed")?;
     tracing::info!("stopped; the datapath keeps forwarding");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Renews the deadlines of the directly routed paths for as long as the agent runs.
+async fn renew_direct_paths(agent: Shared) {
+    loop {
+        let interval = agent.lock().await.renew_direct_paths().await;
+        sleep(interval).await;
+    }
 }
 
 fn open_options(config: &Config) -> anyhow::Result<OpenOptions> {

@@ -29,6 +29,7 @@ mod pod_cidr;
 mod published;
 mod request;
 mod route;
+pub(crate) mod routing;
 #[cfg(test)]
 pub(crate) mod sample;
 mod service;
@@ -45,7 +46,7 @@ pub(crate) use self::{
     address::{check_prefix, not_unicast, parse_allowed_ip},
     endpoint::{MAX_IPS, MAX_LABELS, derived_mac},
     name::check_name,
-    network::read_mtu,
+    network::{read_mtu, read_routing},
     node::{read_vtep, read_vteps},
 };
 pub use self::{
@@ -56,6 +57,7 @@ pub use self::{
     published::{NodePort, PUBLISH_LABEL, PublishError, Published, check_published},
     request::{EndpointRequest, InvalidAddress},
     route::{InvalidRoute, Route, RouteError, RouteGraph},
+    routing::Routing,
     service::{
         BackendIdentity, Backends, Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceEdit,
         ServiceId, ServicePort, vip_mac,
@@ -133,6 +135,8 @@ pub struct Network {
     pub mtu: Option<u16>,
     /// Whether its traffic must be encrypted on the underlay.
     pub encrypted: bool,
+    /// How its packets cross the underlay.
+    pub routing: Routing,
     /// Whether frames for unknown MAC addresses are flooded.
     pub flood: bool,
     /// Whether multicast is forwarded.
@@ -195,7 +199,7 @@ impl Cluster {
         let root = document.root();
         root.deny_unknown_keys(&KEYS)?;
         let nodes = node::read_all(&root)?;
-        let networks = network::read_all(&root)?;
+        let networks = network::read_all(&root, &nodes)?;
         let routes = route::read_all(&root, &networks)?;
         let mut taken = used_addresses::UsedAddresses::new();
         let endpoints = endpoint::read_all(&root, &nodes, &networks, &mut taken)?;

@@ -1,11 +1,13 @@
 //! Probes the paths to remote VTEPs for reachability, path MTU, loss and delay. The eBPF programs of the remote node send the
 //! replies.
 //!
-//! `paths` and its parts decide what to send and evaluate the replies, without I/O. `socket` sends and receives.
+//! `paths` with its parts, and `direct` for direct routing, decide what to send and evaluate the replies, without I/O. `socket` sends and receives.
 //! `Probes` runs the tokio task that connects them.
 
 mod check;
+mod direct;
 mod echo;
+mod frames;
 mod path;
 mod paths;
 #[cfg(test)]
@@ -19,22 +21,30 @@ use std::{
     time::Duration,
 };
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::{
     select,
     sync::{Notify, watch},
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
-pub use self::{
-    echo::Quality,
-    path::{PathStatus, ProbeSpec},
-};
 use self::{
+    direct::DirectPaths,
     path::Packet,
     paths::Paths,
     socket::{Reply, Sockets},
 };
-use crate::{cluster::Vteps, tables::Ifindex};
+pub use self::{
+    echo::Quality,
+    path::{PathStatus, ProbeSpec},
+};
+use crate::{
+    cluster::Vteps,
+    tables::{
+        Ifindex,
+        direct::{Deadlines, DirectPath, Obstacle, SamplePacket},
+    },
+};
 
 /// Interval of the check for due probe rounds.
 const TICK: Duration = Duration::from_millis(100);
@@ -49,6 +59,7 @@ pub struct Probes(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     paths: Mutex<Paths<IpAddr>>,
+    direct: Mutex<DirectPaths>,
     own: Mutex<Option<Vteps>>,
     /// The output devices of each multipath route. The kernel would send all probes through one.
     multipaths: Mutex<BTreeMap<IpAddr, Vec<Ifindex>>>,
@@ -69,6 +80,26 @@ impl Probes {
     /// Sets the output devices of the multipath routes, which the echoes use in turn.
     pub fn set_multipaths(&self, devices: BTreeMap<IpAddr, Vec<Ifindex>>) {
         *lock(&self.0.multipaths) = devices;
+    }
+
+    /// Sets the paths that may be routed directly.
+    pub fn set_direct_paths(&self, samples: BTreeMap<DirectPath, SamplePacket>) {
+        lock(&self.0.direct).set(samples);
+    }
+
+    /// The paths that are routed directly now.
+    pub fn direct_deadlines(&self) -> Deadlines {
+        lock(&self.0.direct).deadlines(monotonic())
+    }
+
+    /// How long other nodes may send directly after this one stops replying to their probes.
+    pub fn direct_drain_time(&self) -> Duration {
+        lock(&self.0.direct).drain_time()
+    }
+
+    /// For each node's VTEP, what keeps each of its paths on VXLAN; `None` for a direct path.
+    pub fn direct_obstacles(&self) -> BTreeMap<IpAddr, Vec<Option<Obstacle>>> {
+        lock(&self.0.direct).obstacles(monotonic())
     }
 
     /// The loss and delay on a path.
@@ -134,11 +165,18 @@ impl Probes {
                     for (vtep, packet) in due {
                         sockets.send(vtep, packet, self.device_for(vtep, packet));
                     }
+                    let requests = lock(&self.0.direct).round(monotonic());
+                    for request in &requests {
+                        sockets.send_direct(request);
+                    }
                     let statuses = lock(&self.0.paths).statuses();
                     if statuses != reported {
                         reported = statuses;
                         self.0.changed.notify_one();
                     }
+                }
+                (vtep, serial, accepts) = sockets.direct_reply() => {
+                    lock(&self.0.direct).record_reply(vtep, serial, accepts, monotonic());
                 }
                 Reply { vtep, packet } = sockets.reply() => {
                     lock(&self.0.paths).record_reply(vtep, packet, began.elapsed());
@@ -147,6 +185,11 @@ impl Probes {
             }
         }
     }
+}
+
+/// The time by the clock that the programs compare deadlines with.
+fn monotonic() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -1,5 +1,6 @@
 //! The datapath tables, independent of the map layout: both the desired and the installed state.
 
+pub mod direct;
 pub mod event;
 pub mod plan;
 pub mod state;
@@ -44,7 +45,7 @@ pub struct Tables {
     pub fdb: BTreeMap<(Vni, MacAddr), FdbEntry>,
     /// The services by network and VIP.
     pub vips: BTreeMap<(Vni, IpAddr), Vip>,
-    /// The routes of each network's gateway.
+    /// The routes of each network's gateway, and under `RouteKey::UNDERLAY` those into directly routed networks.
     pub routes: BTreeMap<(Vni, IpNet), Route>,
     /// The listeners of each multicast group, and whether their copies must be encrypted.
     pub listeners: BTreeMap<(Vni, Group, Listener), bool>,
@@ -105,6 +106,8 @@ pub struct NodeEntry {
     pub shared: bool,
     /// Whether some network has `Net::shared_vni`.
     pub shared_vni: bool,
+    /// Whether there are routes from the underlay.
+    pub direct: bool,
     /// The devices through which other nodes are reached. VXLAN packets that enter by one of them may be forwarded.
     pub uplinks: BTreeSet<Ifindex>,
 }
@@ -150,6 +153,8 @@ pub struct Net {
     pub wireguard: Option<Ifindex>,
     /// Whether a vxlan device of the host has the same VNI and UDP port.
     pub shared_vni: bool,
+    /// Whether it is routed directly where the path allows it.
+    pub direct: bool,
     /// Its first IPv4 subnet. Most of the network's MAC addresses are derived from addresses in it.
     pub subnet: Option<Ipv4Net>,
     /// The IPv4 gateway, which is the source of ICMP "fragmentation needed" errors.
@@ -309,6 +314,8 @@ pub struct Port {
     pub external_clients: bool,
     /// Whether it is the host's port and carries the network's egress traffic.
     pub egress: bool,
+    /// Whether packets from its own addresses may be routed directly.
+    pub direct: bool,
     /// The peer device, if that is this host's interface.
     pub host_end: Option<Ifindex>,
 }

@@ -6,7 +6,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, healthz_port, allow_ips_annotation.
+# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, routing, healthz_port, allow_ips_annotation.
+# With routing: auto (default vxlan), nodes on one link exchange pod traffic without VXLAN headers where probes pass.
 # With allow_ips_annotation (default false), whoever can create a pod can give it additional source addresses.
 kubernetes: {}
 # Keys of [firewall] in overlay.toml: routed_clients (default false), forward_rules (default true).

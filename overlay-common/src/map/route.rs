@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 use super::{Slice, map_type};
-use crate::{Ip16, MacAddr};
+use crate::{Ip16, MacAddr, Vni};
 
 /// Maximum number of routes in all networks.
 pub const MAX_ROUTES: u32 = 1 << 16;
@@ -23,6 +23,8 @@ map_type! {
 impl RouteKey {
     /// Bits before the address.
     const FROM_BITS: u32 = 32;
+    /// In place of the source network's VNI: the routes from the underlay into directly routed networks.
+    pub const UNDERLAY: u32 = Vni::ANCHOR;
     /// Prefix length of a host route.
     pub const HOST_PREFIX: u32 = Self::FROM_BITS + 128;
 
@@ -61,7 +63,8 @@ map_type! {
         pub next: MacAddr,
         /// The slice of that network.
         pub slice: Slice,
-        /// The mask for `pod_mac` if the route is to the pod CIDR on the node of `next`; else 0.
+        /// The mask for `pod_mac` if the route is to the pod CIDR on the node of `next`, or from the underlay to this
+        /// node's; else 0.
         pub pod_mask: u16,
         /// The MTU of the destination network if it is smaller than the sender's; else 0.
         pub mtu: u16,

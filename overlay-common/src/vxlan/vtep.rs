@@ -7,8 +7,9 @@ use network_types::{ip::Ipv4Hdr, udp::UdpHdr, vxlan::VxlanHdr};
 use super::{FLAG_VNI, OuterV4, OuterV6, Via, encrypted, fold, ipv4_bytes, sum};
 use crate::{
     Ip16, MacAddr,
-    copy::copy_words,
-    header::{Header as _, ethertype, protocol},
+    copy::{copy, copy_words},
+    fast_path::MacPair,
+    header::{Eth, Header as _, ethertype, protocol},
     map::map_type,
 };
 
@@ -36,7 +37,7 @@ map_type! {
         /// The next hop; the first one of a multipath route.
         pub via: Via,
         /// Bits of `Vtep::ROUTED`, `Vtep::NEXT_HOP_MAC`, `Vtep::EXTERNAL`, `Vtep::V6`, `Vtep::KEYED`,
-        /// `Vtep::MULTIPATH`.
+        /// `Vtep::MULTIPATH`, `Vtep::ON_LINK`.
         pub flags: u16,
         /// Path MTU for inner IP packets, host order.
         pub inner_mtu: u16,
@@ -72,6 +73,8 @@ impl Vtep {
     pub const KEYED: u16 = 16;
     /// Flag: the route has several next hops, which are in `MULTIPATH`.
     pub const MULTIPATH: u16 = 32;
+    /// Flag: the template holds the MAC address of the node itself, and the node runs our programs.
+    pub const ON_LINK: u16 = 64;
     /// An unused array entry.
     pub const EMPTY: Self = Self::unrouted(Ip16::ZERO);
 
@@ -145,6 +148,26 @@ impl Vtep {
     #[inline(always)]
     pub const fn is_routed(&self) -> bool {
         self.flags & Self::ROUTED != 0
+    }
+
+    /// Whether packets can be routed to it directly.
+    #[inline(always)]
+    pub const fn is_on_link(&self) -> bool {
+        self.flags & Self::ON_LINK != 0
+    }
+
+    /// Whether a frame has the node's own MAC address as its source.
+    #[inline(always)]
+    pub fn is_sender_of(&self, macs: MacPair) -> bool {
+        self.is_on_link() && macs.is_from(&Eth::of(&self.outer).dst)
+    }
+
+    /// Addresses a frame to the next hop.
+    #[inline(always)]
+    pub fn write_macs(&self, eth: &mut Eth) {
+        let template = Eth::of(&self.outer);
+        copy(&mut eth.dst, &template.dst);
+        copy(&mut eth.src, &template.src);
     }
 
     /// Whether it is reached over IPv6.

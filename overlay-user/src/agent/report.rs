@@ -41,6 +41,7 @@ pub(super) fn networks(state: &State) -> Vec<NetworkInfo> {
             gateways: network.gateways.iter().map(ToString::to_string).collect(),
             mtu: state.mtu(&network.name),
             encrypted: network.encrypted,
+            routing: network.routing,
             internal: network.internal,
             host: network.host,
             egress: network.egress,

@@ -5,11 +5,12 @@ mod events;
 mod recovery;
 mod status;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 
 use super::{
+    direct::DirectRouting,
     encryption::Encryption,
     endpoints::Endpoints,
     firewall::{Firewall, ports::ReservedPorts},
@@ -53,6 +54,7 @@ pub(super) struct Agent {
     pub(super) encryption: Encryption,
     pub(super) firewall: Firewall,
     multicast: Multicast,
+    direct: DirectRouting,
     host_routes: HostRoutes,
     hostname: Hostname,
     recovery: Recovery,
@@ -85,6 +87,7 @@ impl Agent {
             health: Health::open(&paths.state_dir),
             firewall: Firewall::new(config, reserved),
             multicast: Multicast::new(underlay.vteps(&state)),
+            direct: DirectRouting::default(),
             host_routes: HostRoutes::default(),
             hostname: Hostname::new(config),
             recovery: Recovery::new(capabilities.stores_endpoints),
@@ -128,6 +131,7 @@ impl Agent {
         self.health.record_start(self.state.node_name());
         let links = self.host.links().await.context("cannot list the network devices")?;
         self.recovery.record(&self.reconciler.installed().ports, &links, &self.engine.own_endpoints().await);
+        self.state.restore_direct(self.reconciler.installed());
         for event in events {
             let event = self.recovery.check(event, &self.state);
             events::log(&event, &self.state);
@@ -199,6 +203,20 @@ impl Agent {
     pub(super) async fn probes_changed(&mut self) {
         self.underlay_changed().await;
         self.check_paths().await;
+    }
+
+    /// Renews the deadlines of the directly routed paths, and returns the time until the next call.
+    pub(super) async fn renew_direct_paths(&mut self) -> Duration {
+        if self.direct.is_drained(&self.state, self.underlay.probes()) {
+            self.state.finish_draining();
+            self.sync().await;
+        }
+        self.direct.renew(
+            &self.state,
+            self.underlay.probes(),
+            &mut self.reconciler.datapath,
+            &mut self.health,
+        )
     }
 
     async fn check_paths(&mut self) {

@@ -7,8 +7,8 @@ use super::{
 };
 use crate::api::types::{
     Change, ChangeKind, DropInfo, EndpointState, FdbRow, FloodRow, IpamFault, IpamInfo, KeyInfo,
-    LabelledEndpoint, NeighRow, NetworkInfo, NodeInfo, NodeKey, NodeState, Ping, PortRow, PublishedPort,
-    VtepRow,
+    LabelledEndpoint, NeighRow, NetworkInfo, NodeInfo, NodeKey, NodeRouting, NodeState, Ping, PortRow,
+    PublishedPort, VtepRow,
 };
 use anyhow::Context as _;
 use serde::Serialize;
@@ -56,6 +56,7 @@ pub(super) fn network(network: &NetworkInfo) -> String {
         ("gateways", network.gateways.join("\n")),
         ("mtu", text(network.mtu.as_ref())),
         ("encrypted", yes_no(network.encrypted)),
+        ("routing", network.routing.to_string()),
         ("internal", yes_no(network.internal)),
         ("host", yes_no(network.host)),
         ("egress", yes_no(network.egress)),
@@ -121,6 +122,16 @@ fn endpoint_state(state: EndpointState) -> &'static str {
     }
 }
 
+fn node_routing(node: &NodeInfo) -> String {
+    let mode = node.routing.map(|routing| match routing {
+        NodeRouting::Direct => "direct",
+        NodeRouting::Vxlan => "vxlan",
+        NodeRouting::Mixed => "mixed",
+    });
+    let reason = node.routing_reason.as_ref().map(|reason| format!(" ({reason})"));
+    text(mode.as_ref()) + &reason.unwrap_or_default()
+}
+
 pub(super) fn nodes(nodes: &[NodeInfo]) -> String {
     let rows = nodes.iter().map(|node| {
         let state = match node.state {
@@ -143,10 +154,11 @@ pub(super) fn nodes(nodes: &[NodeInfo]) -> String {
             text(node.version.as_ref()),
             text(node.changed.map(time::utc).as_ref()),
             text(node.loss_percent.map(|percent| format!("{percent}%")).as_ref()),
+            node_routing(node),
         ]
     });
     table(
-        ["NAME", "VTEP", "KIND", "STATE", "ENDPOINTS", "RTT", "MTU", "VERSION", "CHANGED", "LOSS"],
+        ["NAME", "VTEP", "KIND", "STATE", "ENDPOINTS", "RTT", "MTU", "VERSION", "CHANGED", "LOSS", "ROUTING"],
         rows,
         "no nodes",
     )

@@ -49,7 +49,7 @@ pub(super) fn read(text: &str) -> Option<(Cluster, IncrementalParser)> {
         return None;
     }
     let nodes = node::read_all(&root).ok()?;
-    let networks = network::read_all(&root).ok()?;
+    let networks = network::read_all(&root, &nodes).ok()?;
     // Host endpoints get their addresses after all declared endpoints, so any edit can move them.
     if networks.values().any(|network| network.host || network.egress) {
         return None;

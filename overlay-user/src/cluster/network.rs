@@ -8,7 +8,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::{Vni, vxlan};
 
-use super::{Network, address, name, unique::Unique};
+use super::{Network, Node, Routing, address, name, routing, unique::Unique};
 use crate::util::{
     document::{DocumentError, Table, Value},
     words::{list, quoted},
@@ -23,7 +23,7 @@ const MAX_MTU: u32 = vxlan::inner_mtu(IpAddr::V4(Ipv4Addr::UNSPECIFIED), u16::MA
 /// Maximum number of subnets, and of gateways, per network.
 const MAX_SUBNETS: usize = 8;
 
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 13] = [
     "name",
     "vni",
     "subnets",
@@ -32,6 +32,7 @@ const KEYS: [&str; 12] = [
     "flood",
     "multicast",
     "encrypted",
+    "routing",
     "host",
     "egress",
     "internal",
@@ -39,7 +40,10 @@ const KEYS: [&str; 12] = [
 ];
 
 /// Reads every `[[network]]`.
-pub(super) fn read_all(root: &Table<'_>) -> Result<BTreeMap<String, Network>, DocumentError> {
+pub(super) fn read_all(
+    root: &Table<'_>,
+    nodes: &BTreeMap<String, Node>,
+) -> Result<BTreeMap<String, Network>, DocumentError> {
     let mut names = Unique::new();
     let mut vnis = Unique::new();
     let mut networks = BTreeMap::new();
@@ -54,7 +58,35 @@ pub(super) fn read_all(root: &Table<'_>) -> Result<BTreeMap<String, Network>, Do
         vnis.claim(vni, &vni_value, vni, "network")?;
         networks.insert(name.clone(), read(&table, (name, vni), encrypted)?);
     }
+    check_direct_overlaps(root, &networks, nodes)?;
     Ok(networks)
+}
+
+/// Refuses the last network that requests direct routing and cannot have it.
+fn check_direct_overlaps(
+    root: &Table<'_>,
+    networks: &BTreeMap<String, Network>,
+    nodes: &BTreeMap<String, Node>,
+) -> Result<(), DocumentError> {
+    let requests = networks.values().filter_map(Network::direct_subnets);
+    let overlaps = routing::direct_overlaps(requests, routing::vtep_prefixes(nodes.values()));
+    for table in root.tables("network")?.iter().rev() {
+        if let (Some(name), Some(value)) = (table.get("name"), table.get("routing"))
+            && let Some((name, reason)) = overlaps.get_key_value(name.string()?)
+        {
+            return Err(value.error(&routing::refusal(name, reason)));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the key `routing` of a network's table.
+pub(crate) fn read_routing(table: &Table<'_>, encrypted: bool) -> Result<Routing, DocumentError> {
+    let Some(value) = table.get("routing") else { return Ok(Routing::Vxlan) };
+    let parsed = value.string()?.parse::<Routing>();
+    parsed
+        .and_then(|routing| routing.check_encryption(encrypted).map(|()| routing))
+        .map_err(|message| value.error(&message))
 }
 
 /// Reads a network. `encrypted` is the file-wide default.
@@ -66,13 +98,15 @@ fn read(table: &Table<'_>, (name, vni): (String, Vni), encrypted: bool) -> Resul
     };
     let mtu = table.get("mtu").map(|value| read_mtu(&value, &subnets)).transpose()?;
     let flag = |key, default| table.get(key).map_or(Ok(default), |value| value.boolean());
+    let encrypted = flag("encrypted", encrypted)?;
     Ok(Network {
         name,
         vni,
         subnets,
         gateways,
         mtu,
-        encrypted: flag("encrypted", encrypted)?,
+        encrypted,
+        routing: read_routing(table, encrypted)?,
         flood: flag("flood", false)?,
         multicast: flag("multicast", true)?,
         host: flag("host", false)?,

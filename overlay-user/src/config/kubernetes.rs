@@ -5,6 +5,7 @@ use std::{env, net::IpAddr, path::PathBuf};
 use hyper::Uri;
 use overlay_common::Vni;
 
+use crate::cluster::{Routing, read_routing};
 use crate::util::{
     document::{DocumentError, Table, Value},
     words::quoted,
@@ -26,6 +27,8 @@ pub struct KubernetesSection {
     pub mtu: Option<u16>,
     /// Whether packets between nodes are encrypted.
     pub encrypted: bool,
+    /// How packets cross the underlay.
+    pub routing: Routing,
     /// The port of kube-proxy's health check, which is served while kube-proxy is absent; `None` to never serve it.
     pub healthz_port: Option<u16>,
     /// Whether pods may request additional source prefixes.
@@ -40,6 +43,7 @@ impl Default for KubernetesSection {
             vni: Vni::FIRST,
             mtu: None,
             encrypted: false,
+            routing: Routing::Vxlan,
             healthz_port: Some(HEALTHZ_PORT),
             allow_ips_annotation: false,
         }
@@ -55,6 +59,7 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
         "vni",
         "mtu",
         "encrypted",
+        "routing",
         "healthz_port",
         "allow_ips_annotation",
     ])?;
@@ -65,12 +70,14 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
     let server = |value: Value<'_>| server_url(value.string()?).map_err(|message| value.error(&message));
     let port =
         |value: Value<'_>| value.integer(0, u16::MAX.into()).map(|port| (port != 0).then_some(port as u16));
+    let encrypted = table.get("encrypted").map_or(Ok(false), |value| value.boolean())?;
     Ok(KubernetesSection {
         kubeconfig: table.get("kubeconfig").map(|value| value.string().map(PathBuf::from)).transpose()?,
         server: table.get("server").map(server).transpose()?,
         vni: table.get("vni").map_or(Ok(default.vni), vni)?,
         mtu: table.get("mtu").map(|value| crate::cluster::read_mtu(&value, &[])).transpose()?,
-        encrypted: table.get("encrypted").map_or(Ok(false), |value| value.boolean())?,
+        encrypted,
+        routing: read_routing(&table, encrypted)?,
         healthz_port: table.get("healthz_port").map_or(Ok(default.healthz_port), port)?,
         allow_ips_annotation: table.get("allow_ips_annotation").map_or(Ok(false), |value| value.boolean())?,
     })

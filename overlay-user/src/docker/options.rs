@@ -9,11 +9,12 @@ use overlay_common::Vni;
 use super::wire::{GENERIC, INTERNAL};
 use crate::{
     api::server::ApiError,
+    cluster::Routing,
     util::words::{list, nearest, quoted},
 };
 
 /// The known options, in the order in which errors list them.
-const KNOWN: [&str; 7] = ["vni", "mtu", "encrypted", "egress", "internal", "multicast", "network"];
+const KNOWN: [&str; 8] = ["vni", "mtu", "encrypted", "routing", "egress", "internal", "multicast", "network"];
 /// Docker's option for the MTU. In a swarm it is the underlay's: see `swarm::endpoint_mtu`.
 const DOCKER_MTU: &str = "com.docker.network.driver.mtu";
 /// The option of Docker's overlay driver for its VNIs, one for each subnet.
@@ -28,6 +29,8 @@ pub(crate) struct Options {
     pub(crate) mtu: Option<u16>,
     /// Whether its frames are encrypted between nodes. Docker's own driver has the same option.
     pub(crate) encrypted: Option<bool>,
+    /// How its packets cross the underlay.
+    pub(crate) routing: Option<Routing>,
     /// Whether egress goes through our gateway instead of Docker's bridge.
     pub(crate) egress: bool,
     /// Whether its containers have no egress.
@@ -58,6 +61,7 @@ impl Options {
                 "vni" => read.vni = Some(vni(given, value)?),
                 "mtu" => read.mtu = Some(mtu(given, value)?),
                 "encrypted" => read.encrypted = Some(boolean(given, value)?),
+                "routing" => read.routing = Some(value.parse().map_err(invalid_routing)?),
                 "egress" => read.egress = boolean(given, value)?,
                 "internal" => read.internal = boolean(given, value)?,
                 "multicast" => read.no_multicast = !boolean(given, value)?,
@@ -105,8 +109,16 @@ impl Options {
                 "option \"egress\": an internal network cannot have egress; leave out one of --internal and -o egress",
             ));
         }
+        self.routing
+            .unwrap_or_default()
+            .check_encryption(self.encrypted == Some(true))
+            .map_err(invalid_routing)?;
         Ok(self)
     }
+}
+
+fn invalid_routing(message: String) -> ApiError {
+    ApiError::invalid(format!("option \"routing\": {message}"))
 }
 
 fn vni(key: &str, value: &str) -> Result<Vni, ApiError> {

@@ -58,6 +58,7 @@ pub(crate) fn updated_network(network: &Network, update: NetworkUpdate) -> ApiRe
             .unwrap_or_else(|| network.gateways.iter().map(ToString::to_string).collect()),
         mtu: update.mtu.or(network.mtu).filter(|mtu| *mtu > 0),
         encrypted: update.encrypted.or(Some(network.encrypted)),
+        routing: update.routing.unwrap_or(network.routing),
         internal: update.internal.unwrap_or(network.internal),
         host: update.host.unwrap_or(network.host),
         egress: update.egress.unwrap_or(network.egress),

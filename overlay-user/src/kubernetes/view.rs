@@ -219,6 +219,7 @@ impl View {
             gateways: own.gateways(),
             mtu: self.settings.mtu,
             encrypted: self.settings.encrypted,
+            routing: self.settings.routing,
             flood: false,
             multicast: false,
             host: true,

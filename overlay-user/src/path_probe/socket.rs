@@ -11,27 +11,23 @@ use nix::{
     libc, setsockopt_impl,
     sys::socket::{setsockopt, sockopt::Mark},
 };
-use overlay_common::{
-    Vni,
-    header::{Eth, Header as _, ethertype, protocol},
-    mark,
-    probe::Probe,
-    vxlan,
-};
+use overlay_common::{header::Header as _, mark, probe::Probe};
 use rustix::net::sockopt::{
     Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery, set_ip_mtu_discover, set_ipv6_mtu_discover,
 };
 use tokio::{net::UdpSocket, select};
 
-use super::path::{MIN_LENGTH, Packet};
+use super::{
+    direct::Request,
+    frames::{self, VXLAN},
+    path::{MIN_LENGTH, Packet},
+};
 use crate::{cluster::Vteps, tables::Ifindex};
 
 /// `UDP_NO_CHECK6_RX`: accept IPv6 datagrams with a zero UDP checksum (RFC 6935).
 const UDP_NO_CHECK6_RX: libc::c_int = 102;
 /// `UDP_NO_CHECK6_TX`: send IPv6 datagrams with a zero UDP checksum.
 const UDP_NO_CHECK6_TX: libc::c_int = 101;
-/// The length of a VXLAN header.
-const VXLAN: usize = 8;
 
 /// Sends without a UDP checksum, as the eBPF programs do.
 #[derive(Clone, Copy, Debug)]
@@ -90,24 +86,28 @@ pub(super) struct Sockets {
     frames: Pair,
     /// For checksum probes, which `to_underlay` encapsulates.
     datagrams: Pair,
+    /// For direct probes, which `to_underlay` decapsulates.
+    direct: Pair,
     /// The secret hash key for probe numbers, which makes replies unforgeable.
     secret: RandomState,
 }
 
 impl Sockets {
     pub(super) fn new(port: u16) -> Self {
-        let (frames, datagrams) = (Pair::default(), Pair::default());
-        Self { port, own: None, frames, datagrams, secret: RandomState::new() }
+        let (frames, datagrams, direct) = Default::default();
+        Self { port, own: None, frames, datagrams, direct, secret: RandomState::new() }
     }
 
     /// Ensures that sockets are bound to this node's addresses. A failed bind is retried on the next call.
     pub(super) fn ensure(&mut self, own: Option<Vteps>) {
         if own != self.own {
-            (self.own, self.frames, self.datagrams) = (own, Pair::default(), Pair::default());
+            self.own = own;
+            (self.frames, self.datagrams, self.direct) = Default::default();
         }
         let Some(own) = own else { return };
         self.frames.ensure(own, open_mtu_socket);
         self.datagrams.ensure(own, open_checksum_socket);
+        self.direct.ensure(own, open_direct_socket);
     }
 
     /// Sends a probe, through `device` or else by the kernel's choice.
@@ -117,9 +117,11 @@ impl Sockets {
         let Ok(own) = socket.local_addr() else { return };
         let (number, to) = (self.number(vtep, packet), SocketAddr::new(vtep, self.port));
         let datagram = match packet {
-            Packet::Mtu(length) => frame(Probe::new(own.port(), number), length),
-            Packet::Echo(_) => frame(Probe::new(own.port(), number), MIN_LENGTH),
-            Packet::Anchor => anchor_frame(to, own, &frame(Probe::new(own.port(), number).reply(), 0)),
+            Packet::Mtu(length) => frames::probe(Probe::new(own.port(), number), length),
+            Packet::Echo(_) => frames::probe(Probe::new(own.port(), number), MIN_LENGTH),
+            Packet::Anchor => {
+                frames::anchor(to, own, &frames::probe(Probe::new(own.port(), number).reply(), 0))
+            }
             Packet::Checksum => number.to_be_bytes().into(),
         };
         let set_device = |ifindex: u32| match vtep {
@@ -131,6 +133,25 @@ impl Sockets {
         let _lost =
             set_device(device.map_or(0, |device| device.0)).map(|()| socket.try_send_to(&datagram, to));
         let _cannot_fail = set_device(0);
+    }
+
+    /// Sends a direct probe.
+    pub(super) fn send_direct(&self, request: &Request) {
+        let vtep = request.path.vtep;
+        let Some(socket) = self.direct.for_vtep(vtep) else { return };
+        let Ok(own) = socket.local_addr() else { return };
+        let probe = Probe::new(own.port(), request.serial ^ self.secret.hash_one(vtep));
+        let _lost = socket.try_send_to(&frames::direct(request, probe), SocketAddr::new(vtep, self.port));
+    }
+
+    /// Waits for a reply to a direct probe: its sender, serial number, and answer to a question.
+    pub(super) async fn direct_reply(&self) -> (IpAddr, u64, bool) {
+        loop {
+            let (start, vtep) = self.direct.receive::<{ VXLAN + Probe::LEN }>().await;
+            if let Some(reply) = Probe::parse_reply(&start[VXLAN..]) {
+                return (vtep, reply.number() ^ self.secret.hash_one(vtep), reply.accepts_direct());
+            }
+        }
     }
 
     /// Waits for a valid reply.
@@ -155,55 +176,6 @@ impl Sockets {
         let value = if let Packet::Mtu(value) | Packet::Echo(value) = packet { value } else { 0 };
         self.secret.hash_one((vtep, packet)) << 16 | u64::from(value)
     }
-}
-
-fn vxlan_header() -> Vec<u8> {
-    let [_, a, b, c] = Vni::ANCHOR.to_be_bytes();
-    vec![vxlan::FLAG_VNI, 0, 0, 0, a, b, c, 0]
-}
-
-/// Builds a VXLAN probe whose inner packet has the given length.
-fn frame(probe: Probe, length: u16) -> Vec<u8> {
-    let mut datagram = vxlan_header();
-    datagram.extend(probe.to_bytes());
-    datagram.resize((VXLAN + Eth::LEN + usize::from(length)).max(datagram.len()), 0);
-    datagram
-}
-
-/// Builds an anchor probe: a broadcast frame with a datagram `from` the other node `to` our socket.
-fn anchor_frame(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Vec<u8> {
-    const TTL: u8 = 64;
-    let length = payload.len() as u16 + 8;
-    let mut datagram = vxlan_header();
-    datagram.extend([[0xff; 6], [2, 0, 0, 0, 0, 0]].concat());
-    match (from.ip(), to.ip()) {
-        (IpAddr::V6(from), IpAddr::V6(to)) => {
-            let [high, low] = length.to_be_bytes();
-            datagram.extend(ethertype::IPV6.into_iter().chain([
-                0x60,
-                0,
-                0,
-                0,
-                high,
-                low,
-                protocol::UDP,
-                TTL,
-            ]));
-            datagram.extend([from.octets(), to.octets()].concat());
-        }
-        (IpAddr::V4(from), IpAddr::V4(to)) => {
-            let [high, low] = (length + 20).to_be_bytes();
-            let start = [0x45, 0, high, low, 0, 0, 0, 0, TTL, protocol::UDP, 0, 0];
-            let mut ip = [&start[..], &from.octets(), &to.octets()].concat();
-            let sum = ip.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1])).sum();
-            ip[10..12].copy_from_slice(&(!vxlan::fold(sum)).to_be_bytes());
-            datagram.extend(ethertype::IPV4.into_iter().chain(ip));
-        }
-        _ => {}
-    }
-    datagram.extend([from.port(), to.port(), length, 0].map(u16::to_be_bytes).concat());
-    datagram.extend(payload);
-    datagram
 }
 
 /// One socket for each address family of this node.
@@ -266,6 +238,13 @@ fn open_mtu_socket(ip: IpAddr) -> io::Result<UdpSocket> {
         setsockopt(&socket, NoCheckV6, &true)?;
     }
     UdpSocket::from_std(socket)
+}
+
+/// Opens a socket whose datagrams lose their VXLAN headers as they leave.
+fn open_direct_socket(ip: IpAddr) -> io::Result<UdpSocket> {
+    let socket = open_mtu_socket(ip)?;
+    setsockopt(&socket, Mark, &mark::DIRECT_PROBE)?;
+    Ok(socket)
 }
 
 /// Opens a socket whose datagrams are checksummed and then encapsulated.

@@ -20,6 +20,7 @@ use crate::{
 
 mod bind;
 mod desired;
+mod direct;
 mod encryption;
 mod incremental;
 mod listeners;
@@ -31,6 +32,7 @@ mod tests;
 
 pub use self::{
     bind::{BindError, unknown_network},
+    direct::Subnets,
     encryption::Peer,
     incremental::Touched,
     listeners::Learned,
@@ -48,6 +50,10 @@ enum Naming {
     /// By the address, when a file declares the nodes: a host may be renamed without the file being updated.
     Declared,
 }
+
+/// Changes with every event.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Revision(u64);
 
 /// The agent's state.
 #[derive(Clone, Debug)]
@@ -69,6 +75,8 @@ pub struct State {
     with_routed_services: BTreeSet<String>,
     /// The networks that external clients enter.
     published: BTreeSet<String>,
+    direct: direct::DirectNetworks,
+    revision: Revision,
     /// `firewall.routed_clients`.
     admits_routed_clients: bool,
     source_error: Option<SourceError>,
@@ -102,6 +110,8 @@ impl State {
             with_services: BTreeSet::new(),
             with_routed_services: BTreeSet::new(),
             published: BTreeSet::new(),
+            direct: direct::DirectNetworks::default(),
+            revision: Revision::default(),
             admits_routed_clients: false,
             source_error: None,
             keys: Vec::new(),
@@ -126,6 +136,7 @@ impl State {
 
     /// Applies an event.
     pub fn apply(&mut self, event: Event) {
+        self.revision.0 += 1;
         match event {
             Event::Cluster(cluster) => {
                 self.cluster = Some(cluster);
@@ -133,6 +144,7 @@ impl State {
                 self.update_service_networks();
                 self.published = self.networks_published();
                 self.count_all();
+                self.update_direct_networks();
                 self.source_error = None;
             }
             Event::Endpoints(changes) => self.apply_endpoint_changes(changes),
@@ -145,6 +157,7 @@ impl State {
             Event::SourceFailed(error) => self.source_error = Some(error),
             Event::Underlay(underlay) => {
                 self.underlay = Some(underlay);
+                self.update_direct_networks();
                 self.resolve_node_name();
             }
             Event::PortUp { id, ifindex, peer: behind } => {
@@ -156,6 +169,11 @@ impl State {
                 self.ports.remove(&id);
             }
         }
+    }
+
+    /// The revision after the last event.
+    pub fn revision(&self) -> Revision {
+        self.revision
     }
 
     /// Sets this node's keys, the active one first.

@@ -4,6 +4,8 @@
 
 use std::{fmt::Write as _, net::IpAddr};
 
+use crate::direct;
+
 /// The nodes, networks, endpoints and services of the file.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
@@ -99,11 +101,24 @@ impl Cluster {
         self.networks.iter().find(|network| network.name == name)
     }
 
+    /// Whether the environment turns direct routing on for a network. Of those with one subnet, only the first can have it.
+    pub(crate) fn is_forced_direct(&self, network: &Network) -> bool {
+        let shares = |other: &&Network| other.subnets.iter().any(|subnet| network.subnets.contains(subnet));
+        direct::is_forced()
+            && !["encrypted", "routing"].iter().any(|key| network.options.contains(key))
+            && self.networks.iter().find(shares).is_some_and(|first| first.name == network.name)
+    }
+
     /// The text of cluster.toml.
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
         self.nodes.iter().for_each(|node| node.write(&mut text));
-        self.networks.iter().for_each(|network| network.write(&mut text));
+        for network in &self.networks {
+            network.write(&mut text);
+            if self.is_forced_direct(network) {
+                text.push_str(direct::AUTO);
+            }
+        }
         self.endpoints.iter().for_each(|endpoint| endpoint.write(&mut text));
         self.services.iter().for_each(|service| service.write(&mut text));
         text

@@ -34,7 +34,7 @@ pub use self::{
     proxy::{ProxyMode, kube_proxy},
 };
 use self::{proxy::Proxy, sentinel::Sentinel};
-use crate::{Family, Host, Lab, Netns, Options, add_address, docker::until};
+use crate::{Family, Host, Lab, Netns, Options, add_address, direct, docker::until};
 
 const API_PORT: u16 = 6443;
 /// Timeout for the agents to sync with the API server.
@@ -101,6 +101,9 @@ impl Cluster {
         let cluster = Self { proxies, sentinel, pods, outside, server, lab, api, name, network };
         cluster.api.apply(objects::service_cidr());
         (0..nodes.into()).try_for_each(|node| cluster.set_up_node(node))?;
+        if direct::is_forced() && network == PodNetwork::Overlay {
+            cluster.configure(direct::AUTO)?;
+        }
         Ok(cluster)
     }
 
@@ -155,7 +158,11 @@ impl Cluster {
                 ensure!(node["status"]["conditions"][0]["status"] == "False", "{}", host.log_tail());
                 Ok(())
             })
-        })
+        })?;
+        if direct::is_forced() {
+            direct::wait_direct(&self.lab.hosts.iter().collect::<Vec<_>>())?;
+        }
+        Ok(())
     }
 
     /// Starts kube-proxy on every node, without waiting. [`kube_proxy`] finds the program.

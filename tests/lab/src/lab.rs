@@ -1,6 +1,7 @@
 //! A lab: hosts on an underlay, and containers on the hosts.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, TryLockError},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
@@ -11,8 +12,8 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use crate::{
-    Cluster, Endpoint, Host, Netns, Network, Node, Underlay, command::run, leftovers, timeout::hang_timeout,
-    underlay::add_address,
+    Cluster, Endpoint, Host, Netns, Network, Node, Underlay, command::run, direct, leftovers,
+    timeout::hang_timeout, underlay::add_address,
 };
 
 /// Timeout for a change on one host to reach all hosts.
@@ -268,6 +269,9 @@ impl Lab {
             let mut command = first.overlay();
             command.args(["network", "create", &network.name, "--vni", &network.vni.to_string()]);
             network.subnets.iter().for_each(|subnet| _ = command.args(["--subnet", subnet]));
+            if self.cluster.is_forced_direct(network) {
+                command.args(["--routing", "auto"]);
+            }
             run(&mut command).with_context(|| format!("cannot create network {}", network.name))?;
         }
         let start = Instant::now();
@@ -300,7 +304,13 @@ impl Lab {
 
     /// Binds every container.
     pub fn bind_all(&self) -> Result<()> {
-        self.containers.iter().try_for_each(|container| self.bind(container))
+        self.containers.iter().try_for_each(|container| self.bind(container))?;
+        for network in self.cluster.networks.iter().filter(|network| self.cluster.is_forced_direct(network)) {
+            let containers = self.containers.iter().filter(|container| container.network == network.name);
+            let hosts: BTreeSet<usize> = containers.map(|container| container.host).collect();
+            direct::wait_direct(&hosts.into_iter().map(|host| &self.hosts[host]).collect::<Vec<_>>())?;
+        }
+        Ok(())
     }
 
     /// The container of that name.

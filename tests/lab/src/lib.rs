@@ -10,6 +10,7 @@ pub mod budget;
 mod capture;
 mod cluster;
 mod command;
+pub mod direct;
 pub mod docker;
 pub mod family;
 mod figure;

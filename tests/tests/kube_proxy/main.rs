@@ -1,6 +1,7 @@
 //! Kubernetes Services on a mock API server, alone, beside the real kube-proxy, and compared with it.
 
 mod differential;
+mod direct;
 mod fixed_source_port;
 mod node;
 mod path_mtu;

@@ -10,6 +10,7 @@ mod connections;
 mod connectivity;
 mod contract;
 mod dad;
+mod direct;
 mod egress;
 mod fail_closed;
 mod families;

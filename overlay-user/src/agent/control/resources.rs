@@ -14,7 +14,7 @@ use crate::{
         server::{ApiError, ApiResult, Control as _},
         types::{NetworkCreate, NetworkUpdate, PublishedCreate, PublishedInfo, RouteCreate, RouteInfo},
     },
-    cluster::{InvalidPort, NodePort, Published, Route, ServicePort},
+    cluster::{InvalidPort, NodePort, Published, Route, Routing, ServicePort},
     engine::{Edit, EditError, request},
 };
 
@@ -33,6 +33,7 @@ impl Handle {
             return Ok(());
         }
         create.vni.map_or(Ok(()), |vni| check_vni(&create.name, vni, &agent.state))?;
+        Self::check_routing(&agent, create)?;
         Self::check_hosts(&agent, create)
     }
 
@@ -43,6 +44,7 @@ impl Handle {
         let wanted = request::updated_network(network, update)?;
         if agent.engine.store().is_some() {
             request::check_network(&wanted)?;
+            Self::check_routing(&agent, &wanted)?;
             // Check only what is new for the hosts. Published ports need them in the network too.
             let mut added = wanted.clone();
             added.egress &= !network.egress;
@@ -56,6 +58,15 @@ impl Handle {
         }
         drop(agent);
         self.edit(Edit::UpdateNetwork(wanted)).await
+    }
+
+    /// Checks that a network can have its routing mode.
+    fn check_routing(agent: &Agent, create: &NetworkCreate) -> ApiResult<()> {
+        create.routing.check_encryption(create.encrypted == Some(true)).map_err(ApiError::invalid)?;
+        if create.routing == Routing::Auto {
+            agent.state.check_direct(&create.name, &request::subnets(create)?).map_err(ApiError::conflict)?;
+        }
+        Ok(())
     }
 
     /// Checks that the hosts can provide what a network requires of them.

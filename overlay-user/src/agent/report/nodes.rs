@@ -1,15 +1,15 @@
 //! Lists the nodes, including the dead ones if the engine tracks them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use super::addresses;
 use crate::{
     agent::health::Health,
-    api::types::{NodeInfo, NodeState},
+    api::types::{NodeInfo, NodeRouting, NodeState},
     cluster::{Node, NodeKind},
     engine::Member,
     path_probe::Probes,
-    tables::state::State,
+    tables::{direct::Obstacle, state::State},
 };
 
 /// All nodes of the cluster, merged with the engine's `members`.
@@ -30,12 +30,37 @@ pub(in crate::agent) fn nodes(
     for member in members {
         infos.insert(member.name.clone(), member_info(infos.get(&member.name), member));
     }
+    let obstacles = probes.direct_obstacles();
     let complete = |mut info: NodeInfo| {
+        let node = cluster.and_then(|cluster| cluster.nodes.get(&info.name));
+        if let Some(node) = node.filter(|node| node.name != state.node_name()) {
+            let (routing, obstacle) = routing(state, node, &obstacles);
+            (info.routing, info.routing_reason) =
+                (Some(routing), obstacle.map(|obstacle| obstacle.to_string()));
+        }
         info.endpoints = counts.get(info.name.as_str()).copied().unwrap_or_default();
         info.changed = health.node_changed_at(&info.name);
         info
     };
     infos.into_values().map(complete).collect()
+}
+
+/// How packets reach a node, and the main reason against direct routing.
+fn routing(
+    state: &State,
+    node: &Node,
+    obstacles: &BTreeMap<IpAddr, Vec<Option<Obstacle>>>,
+) -> (NodeRouting, Option<Obstacle>) {
+    if !state.has_direct() {
+        return (NodeRouting::Vxlan, None);
+    }
+    let paths =
+        state.direct_hop(node).and_then(|(vtep, ..)| obstacles.get(&vtep).ok_or(Obstacle::NoEndpoints));
+    match paths.map(|paths| (paths.contains(&None), paths.iter().flatten().min().copied())) {
+        Err(obstacle) | Ok((false, Some(obstacle))) => (NodeRouting::Vxlan, Some(obstacle)),
+        Ok((true, Some(obstacle))) => (NodeRouting::Mixed, Some(obstacle)),
+        Ok((_, None)) => (NodeRouting::Direct, None),
+    }
 }
 
 fn node_info(state: &State, probes: &Probes, node: &Node) -> NodeInfo {
@@ -68,6 +93,8 @@ fn node_info(state: &State, probes: &Probes, node: &Node) -> NodeInfo {
         mtu: next_hop.map(|next_hop| next_hop.inner_mtu),
         endpoints: 0,
         changed: None,
+        routing: None,
+        routing_reason: None,
     }
 }
 
@@ -86,5 +113,7 @@ fn member_info(known: Option<&NodeInfo>, member: &Member) -> NodeInfo {
         mtu: known.and_then(|node| node.mtu),
         endpoints: 0,
         changed: None,
+        routing: None,
+        routing_reason: None,
     }
 }

@@ -23,7 +23,8 @@ impl Agent {
         let problems = self.problems();
         let state = &self.state;
         let (underlay, error, cluster) = (state.underlay(), state.source_error(), state.cluster());
-        let own_notes = report::subnet_notes(state).chain(self.engine.note()).map(Into::into);
+        let own_notes =
+            report::subnet_notes(state).chain(state.direct_notes()).chain(self.engine.note()).map(Into::into);
         Ok(Status {
             state: if problems.is_empty() { Health::Healthy } else { Health::Degraded },
             node: StatusNode {

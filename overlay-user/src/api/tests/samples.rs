@@ -19,6 +19,7 @@ pub(super) fn blue() -> NetworkInfo {
         gateways,
         mtu: Some(1450),
         encrypted: false,
+        routing: crate::cluster::Routing::Auto,
         internal: false,
         host: false,
         egress: false,
@@ -103,6 +104,8 @@ pub(super) fn node() -> NodeInfo {
         mtu: Some(1450),
         endpoints: 1,
         changed: Some(1),
+        routing: Some(crate::api::types::NodeRouting::Vxlan),
+        routing_reason: Some("probing".into()),
     }
 }
 

@@ -63,6 +63,24 @@ pub struct NodeInfo {
     /// When its state was last seen to change, in seconds since 1970 (UTC).
     #[serde(default)]
     pub changed: Option<u64>,
+    /// How unicast IP packets of networks with the routing mode `auto` reach it; `null` for this node.
+    #[serde(default)]
+    pub routing: Option<NodeRouting>,
+    /// Why such packets use VXLAN.
+    #[serde(default)]
+    pub routing_reason: Option<String>,
+}
+
+/// How packets reach a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeRouting {
+    /// Without outer headers.
+    Direct,
+    /// In VXLAN.
+    Vxlan,
+    /// Directly in some networks or IP families, and in VXLAN in others.
+    Mixed,
 }
 
 /// The kind of object that an event is about.

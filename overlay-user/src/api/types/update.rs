@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::cluster::Routing;
+
 use super::PortInfo;
 
 /// `PATCH /v1/services/ID`. A list is replaced first, then entries are removed, then added.
@@ -43,6 +45,9 @@ pub struct NetworkUpdate {
     pub mtu: Option<u16>,
     /// Whether to encrypt traffic between nodes. Changes only while it has no containers.
     pub encrypted: Option<bool>,
+    /// How its packets cross the underlay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routing: Option<Routing>,
     /// Whether to disable its gateway. With a gateway, changes only while it has no containers.
     pub internal: Option<bool>,
     /// Whether each node has an address in it.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 
 use super::{Named, Output, parse};
+use crate::cluster::Routing;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Network {
@@ -45,6 +46,9 @@ pub(in crate::cli) struct NetworkCreate {
     #[arg(long)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) encrypted: Option<bool>,
+    /// How packets cross the underlay
+    #[arg(long, value_enum, value_name = "MODE", default_value_t, ignore_case = true)]
+    pub(in crate::cli) routing: Routing,
     /// Disable egress, even if other networks on the host have it
     #[arg(long)]
     pub(in crate::cli) internal: bool,
@@ -84,6 +88,9 @@ pub(in crate::cli) struct NetworkUpdate {
     #[arg(long)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) encrypted: Option<bool>,
+    /// How packets cross the underlay
+    #[arg(long, value_enum, value_name = "MODE", ignore_case = true)]
+    pub(in crate::cli) routing: Option<Routing>,
     /// Disable the gateway; only without containers
     #[arg(long)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]

@@ -208,6 +208,7 @@ pub(in crate::docker) fn network_of(
         gateways: gateways.map(str::to_owned).collect(),
         mtu: options.mtu,
         encrypted: options.encrypted,
+        routing: options.routing.unwrap_or_default(),
         internal: options.internal,
         host: false,
         egress: options.egress,

@@ -9,7 +9,7 @@ use crate::{
         server::{ApiError, ApiResult},
         types::NetworkCreate,
     },
-    cluster::{Cluster, network_block},
+    cluster::{Cluster, Routing, network_block},
     engine::request,
 };
 
@@ -37,6 +37,9 @@ pub(super) fn block(cluster: Option<&Cluster>, create: &NetworkCreate) -> ApiRes
         Some(true) => block += "encrypted = true\n",
         Some(false) => block += "encrypted = false\n",
         None => {}
+    }
+    if create.routing == Routing::Auto {
+        block += "routing = \"auto\"\n";
     }
     for (key, is_set) in [("internal", create.internal), ("host", create.host), ("egress", create.egress)] {
         if is_set {

@@ -10,7 +10,7 @@ use crate::{
         server::{ApiError, ApiResult},
         types::NetworkCreate,
     },
-    cluster::{Cluster, EndpointId, EndpointRequest, Network, Route, ServiceId},
+    cluster::{Cluster, EndpointId, EndpointRequest, Network, Route, Routing, ServiceId},
     engine::{ClusterAllocator, Edit, Rejected, RejectedEndpoint, Rejection, Store, request},
     gossip::{
         definition,
@@ -95,6 +95,7 @@ fn network_definition(create: &NetworkCreate) -> ApiResult<Definition> {
     let base = definition(request::subnets(create)?, request::gateways(create)?, create.mtu);
     Ok(Definition {
         encrypted: create.encrypted.unwrap_or_default(),
+        direct: create.routing == Routing::Auto,
         internal: create.internal,
         host: create.host,
         egress: create.egress,

@@ -49,7 +49,7 @@ impl Replicated for NetworkRecord {
 
     /// On equal stamps the more complete replica wins, because earlier versions drop the fields that they do not know.
     fn supersedes(&self, other: &Self) -> bool {
-        let flags = |record: &Self| record.value().map(|net| [net.routed, net.host, net.egress]);
+        let flags = |record: &Self| record.value().map(|net| [net.routed, net.host, net.egress, net.direct]);
         (&self.stamp, flags(self)) > (&other.stamp, flags(other))
     }
 

@@ -14,6 +14,7 @@ mod counters;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod demand;
+mod direct;
 mod errors;
 mod fdb;
 mod grace;

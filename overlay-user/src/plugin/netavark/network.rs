@@ -121,6 +121,7 @@ impl Network {
             gateways: gateways.map(|ip| ip.to_string()).collect(),
             mtu: options.mtu,
             encrypted: options.encrypted,
+            routing: options.routing.unwrap_or_default(),
             internal: options.internal,
             egress: if self.options.contains_key("egress") { options.egress } else { !options.internal },
             no_multicast: options.no_multicast,
@@ -140,6 +141,7 @@ impl Network {
             ("-o vni", options.vni.is_some_and(|vni| vni.get() != network.vni)),
             ("-o mtu", options.mtu.is_some() && options.mtu != network.mtu),
             ("-o encrypted", options.encrypted.is_some_and(|encrypted| encrypted != network.encrypted)),
+            ("-o routing", options.routing.is_some_and(|routing| routing != network.routing)),
             ("-o egress", self.options.contains_key("egress") && options.egress != network.egress),
             (
                 "-o multicast",

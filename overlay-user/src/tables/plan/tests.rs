@@ -52,6 +52,7 @@ fn port(number: u32, source: u8) -> Port {
         allow_dhcp_server: false,
         external_clients: false,
         egress: false,
+        direct: false,
         host_end: None,
     }
 }
@@ -78,6 +79,7 @@ fn node() -> impl Strategy<Value = NodeEntry> {
         anchors: Anchors::default(),
         shared: false,
         shared_vni: false,
+        direct: false,
         uplinks: [].into(),
     })
 }

@@ -43,6 +43,7 @@ impl State {
             tables.add_gateway(network, self.with_routed_services.contains(&network.name));
         }
         self.add_routes(&mut tables, cluster);
+        self.add_ingress_routes(&mut tables, cluster);
         self.add_listeners(&mut tables, cluster, underlay, |_| true);
         Some(tables)
     }
@@ -87,7 +88,13 @@ impl State {
                     self.has_services(network),
                 ));
                 let host_end = if let PortPeer::Host { end } = behind { end } else { None };
-                tables.add_port(network, endpoint, ifindex, host_end, [is_egress, host && published]);
+                tables.add_port(
+                    network,
+                    endpoint,
+                    ifindex,
+                    host_end,
+                    [is_egress, host && published, self.may_send_direct(network, endpoint)],
+                );
                 let is_netkit = behind == PortPeer::Netkit;
                 tables.hooks.extend(is_netkit.then_some(Hook { program: Program::FromNetkit, ifindex }));
             }
@@ -118,6 +125,7 @@ impl State {
                 .networks
                 .values()
                 .any(|network| underlay.foreign_vnis.contains_key(&network.vni)),
+            direct: false,
             uplinks: uplinks.into_iter().take(MAX_UPLINKS).collect(),
         };
         let nic_hooks = |(ifindex, framing): (&Ifindex, &Framing)| {
@@ -140,7 +148,11 @@ impl State {
         let vteps = self.remote_nodes(cluster, underlay.vteps);
         Tables {
             node: Some(node),
-            nets: nets.map(|network| (network.vni, net(network, underlay))).collect(),
+            nets: nets
+                .map(|network| {
+                    (network.vni, Net { direct: self.is_direct(&network.name), ..net(network, underlay) })
+                })
+                .collect(),
             vteps: vteps
                 .map(|node| {
                     let vtep = destination_vtep(underlay, node);
@@ -173,6 +185,7 @@ fn net(network: &Network, underlay: &Underlay) -> Net {
         encrypted: network.encrypted,
         wireguard: underlay.wireguard.active.filter(|_| network.encrypted),
         shared_vni: underlay.foreign_vnis.contains_key(&network.vni),
+        direct: false,
         subnet,
         gateway_v4: gateways().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         gateway_v6: gateways().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
@@ -251,7 +264,7 @@ impl Tables {
         endpoint: &Endpoint,
         ifindex: Ifindex,
         host_end: Option<Ifindex>,
-        [egress, external_clients]: [bool; 2],
+        [egress, external_clients, direct]: [bool; 3],
     ) {
         let own = endpoint.ips.iter().copied().chain([IpAddr::from(endpoint.mac.link_local())]);
         let port = Port {
@@ -262,6 +275,7 @@ impl Tables {
             allow_dhcp_server: endpoint.allow_dhcp_server,
             external_clients,
             egress,
+            direct,
             host_end,
         };
         self.ports.insert(ifindex, port);

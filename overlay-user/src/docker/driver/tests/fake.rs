@@ -54,6 +54,7 @@ fn info(create: &NetworkCreate) -> NetworkInfo {
         gateways: create.gateways.clone(),
         mtu: create.mtu,
         encrypted: create.encrypted.unwrap_or_default(),
+        routing: create.routing,
         internal: create.internal,
         host: create.host,
         egress: create.egress,

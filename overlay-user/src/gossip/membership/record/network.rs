@@ -7,7 +7,7 @@ use overlay_common::Vni;
 use serde::{Deserialize, Serialize};
 
 use super::stamp::Stamp;
-use crate::cluster::{Network, check_name, not_unicast};
+use crate::cluster::{Network, Routing, check_name, not_unicast};
 
 /// Maximum number of subnets, of gateways and of reserved prefixes in a network.
 pub(crate) const MAX_PREFIXES: usize = 8;
@@ -41,6 +41,9 @@ pub struct Definition {
     /// Whether its traffic must be encrypted on the underlay.
     #[serde(skip)]
     pub encrypted: bool,
+    /// Whether it is routed directly where the path allows it. Earlier versions ignore this, and get VXLAN.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub direct: bool,
     /// Whether it deliberately has no gateway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
@@ -72,6 +75,7 @@ impl Definition {
             gateways: self.gateways.clone(),
             mtu: self.mtu,
             encrypted: self.encrypted,
+            routing: if self.direct { Routing::Auto } else { Routing::Vxlan },
             flood: false,
             multicast: !self.no_multicast,
             host: self.host,

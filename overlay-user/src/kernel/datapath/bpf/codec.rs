@@ -25,7 +25,8 @@ pub(super) fn node(entry: &NodeEntry) -> map::NodeConfig {
         *slot = uplink.0;
     }
     let shared_vni = if entry.shared_vni { map::NodeConfig::SHARED_VNI } else { 0 };
-    config.flags = shared_vni | if entry.shared { map::NodeConfig::SHARED } else { 0 };
+    let direct = if entry.direct { map::NodeConfig::DIRECT } else { 0 };
+    config.flags = shared_vni | direct | if entry.shared { map::NodeConfig::SHARED } else { 0 };
     config
 }
 
@@ -43,13 +44,15 @@ pub(super) fn decode_node(config: map::NodeConfig) -> Option<NodeEntry> {
         uplinks: config.uplinks.into_iter().filter_map(device).collect(),
         shared: config.flags & map::NodeConfig::SHARED != 0,
         shared_vni: config.flags & map::NodeConfig::SHARED_VNI != 0,
+        direct: config.flags & map::NodeConfig::DIRECT != 0,
     })
 }
 
 /// Encodes a network. `slice` is its range of `FDB_V4`.
 pub(super) fn net(net: &Net, slice: Slice) -> map::Net {
     let shared_vni = if net.shared_vni { map::Net::SHARED_VNI } else { 0 };
-    let flags = shared_vni | if net.encrypted { map::Net::ENCRYPTED } else { 0 };
+    let direct = if net.direct { map::Net::DIRECT } else { 0 };
+    let flags = shared_vni | direct | if net.encrypted { map::Net::ENCRYPTED } else { 0 };
     let wireguard = net.wireguard.map_or(0, |ifindex| ifindex.0);
     let mut value =
         map::Net::new(flags).with_gateways(net.gateway_v4, net.gateway_v6).with_wireguard(wireguard);
@@ -66,6 +69,7 @@ pub(super) fn decode_net(net: map::Net) -> Net {
         encrypted: net.flags & map::Net::ENCRYPTED != 0,
         wireguard: net.wireguard().map(Ifindex),
         shared_vni: net.flags & map::Net::SHARED_VNI != 0,
+        direct: net.flags & map::Net::DIRECT != 0,
         subnet,
         gateway_v4: net.gateway_v4().map(Ipv4Addr::from),
         gateway_v6: net.gateway_v6().map(Ip16::octets).map(Ipv6Addr::from),
@@ -90,6 +94,10 @@ pub(super) fn vtep(node: &NodeEntry, addr: IpAddr, vtep: &Vtep) -> vxlan::Vtep {
     }
     if template.is_routed() && multipath(vtep).is_some() {
         template.flags |= vxlan::Vtep::MULTIPATH;
+    }
+    let is_on_link = vtep.next_hop.as_ref().is_some_and(|hop| hop.node_mac(addr).is_ok());
+    if template.is_routed() && is_on_link && !vtep.external {
+        template.flags |= vxlan::Vtep::ON_LINK;
     }
     if vtep.keyed {
         template.flags |= vxlan::Vtep::KEYED;
@@ -137,8 +145,10 @@ pub(super) fn port(port: &Port, slice: Slice) -> Result<map::Port, DatapathError
     let dhcp = if port.allow_dhcp_server { map::Port::ALLOW_DHCP_SERVER } else { 0 };
     let external_clients = if port.external_clients { map::Port::INGRESS } else { 0 };
     let egress = if port.egress { map::Port::EGRESS } else { 0 };
-    let mut value = map::Port::new(port.vni, &port.macs, &prefixes, ra | dhcp | external_clients | egress)
-        .ok_or_else(|| unsupported("a port with more MAC addresses or prefixes than a port holds"))?;
+    let direct = if port.direct { map::Port::DIRECT } else { 0 };
+    let mut value =
+        map::Port::new(port.vni, &port.macs, &prefixes, ra | dhcp | external_clients | egress | direct)
+            .ok_or_else(|| unsupported("a port with more MAC addresses or prefixes than a port holds"))?;
     value.slice = slice;
     value.host_end = port.host_end.map_or(0, |device| device.0);
     Ok(value)
@@ -155,6 +165,7 @@ pub(super) fn decode_port(port: &map::Port) -> Option<Port> {
         allow_dhcp_server: port.flags & map::Port::ALLOW_DHCP_SERVER != 0,
         external_clients: port.flags & map::Port::INGRESS != 0,
         egress: port.flags & map::Port::EGRESS != 0,
+        direct: port.flags & map::Port::DIRECT != 0,
         host_end: (port.host_end != 0).then_some(Ifindex(port.host_end)),
     })
 }
@@ -230,8 +241,15 @@ mod tests {
         {
             for (encrypted, subnet) in [(false, None), (true, Some(subnet))] {
                 let wireguard = encrypted.then_some(Ifindex(7));
-                let desired =
-                    Net { encrypted, wireguard, shared_vni: encrypted, subnet, gateway_v4, gateway_v6 };
+                let desired = Net {
+                    encrypted,
+                    wireguard,
+                    shared_vni: encrypted,
+                    direct: !encrypted,
+                    subnet,
+                    gateway_v4,
+                    gateway_v6,
+                };
                 let written = net(&desired, slice);
                 assert_eq!((decode_net(written), written.slice), (desired, slice));
             }

@@ -44,6 +44,7 @@ pub fn vtep(vtep: &vxlan::Vtep) -> vxlan::Vtep {
         anchors: Anchors::default(),
         shared: false,
         shared_vni: false,
+        direct: false,
         uplinks: [].into(),
     };
     codec::vtep(&node, vtep.addr.to_ip(), &codec::decode_vtep(vtep, None))

@@ -5,6 +5,7 @@ use std::{ops::RangeInclusive, path::Path};
 use aya::maps::{MapInfo, MapType};
 use overlay_common::{
     Counter, DropReason, Ip16,
+    direct::{Deadline, DirectKey, MAX_DIRECT_PATHS},
     map::{
         self, Affinity, Backend, BackendCounterKey, BackendKey, Connection, ConnectionKey, ConntrackConfig,
         ConntrackUsage, DropKey, FdbKey, GroupKey, MAX_BACKENDS, MAX_ENDPOINTS, MAX_FRAGMENTED,
@@ -67,6 +68,7 @@ pub(super) const LAYOUTS: &[Layout] = &[
     connections("CT_LRU_EXTERNAL", MapType::LruHash, BySettings),
     Layout("CT_PORTS", MapType::Array, 4, size_of::<PortTracking>(), Fixed(PORT_SLOTS)),
     Layout("CT_USAGE", MapType::Array, 4, size_of::<ConntrackUsage>(), Fixed(1)),
+    Layout("DIRECT_PATHS", MapType::Hash, size_of::<DirectKey>(), size_of::<Deadline>(), Fixed(MAX_DIRECT_PATHS)),
     Layout("DROPS", MapType::PerCpuHash, size_of::<DropKey>(), 8, DROP_COUNTERS),
     Layout("FDB", MapType::Hash, size_of::<FdbKey>(), size_of::<map::Fdb>(), grows(4096, MAX_ENDPOINTS)),
     Layout("FDB_V4", MapType::Array, 4, size_of::<map::Fdb>(), grows(1 << 17, MAX_SLOTS)),
@@ -128,6 +130,7 @@ impl Layout {
             "VIPS" => abi >= 8,
             "ROUTES" => abi >= 9,
             "MULTIPATH" => abi >= 14,
+            "DIRECT_PATHS" => abi >= 15,
             "CONFIG" | "COUNTERS" | "DROPS" | "FDB" | "MEMBERS" | "NEIGH" | "NETS" | "PORTS" | "VTEPS" => {
                 true
             }

@@ -22,6 +22,7 @@ use super::{
     capacities::Capacities,
     codec,
     connections::ConnectionTable,
+    direct::DirectPaths,
     errors::{full_or_failed, on_map, refused},
     multicast::Groups,
     routes::Routes,
@@ -55,6 +56,7 @@ pub(super) struct Maps {
     pub(super) routes: Routes,
     pub(super) groups: Groups,
     pub(super) capacities: Capacities,
+    pub(super) direct_paths: DirectPaths,
     /// This node as it was last written.
     pub(super) known_node: Option<NodeEntry>,
     /// The networks as they were last written.
@@ -89,6 +91,7 @@ impl Maps {
             routes: open(dir, "ROUTES", Map::LpmTrie)?,
             groups: Groups::new(open(dir, "MCAST_GROUPS", Map::HashMap)?),
             capacities: Capacities::read(dir)?,
+            direct_paths: DirectPaths::open(dir)?,
             known_node: None,
             known_nets: BTreeMap::new(),
             slices: Slices::default(),

@@ -74,6 +74,7 @@ impl Maps {
     pub(super) fn delete_vtep(&mut self, addr: IpAddr) -> Result<(), DatapathError> {
         let Some(index) = self.vtep_indices.remove(&addr) else { return self.forget_node(addr) };
         self.vtep_addrs.remove(&index);
+        self.direct_paths.forget_vtep(index)?;
         let other = self.secondary_addrs.remove(&index);
         for own in [Some(addr), other].into_iter().flatten() {
             self.forget_node(own)?;

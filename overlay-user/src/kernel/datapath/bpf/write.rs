@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use overlay_common::map::RouteKey;
+
 use super::{Bpf, errors::failed, grace, hooks, maps::Maps};
 use crate::{kernel::datapath::DatapathError, tables::plan::Op};
 
@@ -33,6 +35,8 @@ impl Bpf {
         let (inserted, freed) = match op {
             Op::SetPort(ifindex, port) => (Some(port.vni.get()), self.port_vni(ifindex.0)),
             Op::DelPort(ifindex) => (None, self.port_vni(ifindex.0)),
+            // The routes of several networks have this key.
+            Op::SetRoute(vni, ..) if vni.get() == RouteKey::UNDERLAY => (Some(ANY_NETWORK), None),
             Op::AddMember(vni, _)
             | Op::SetNeigh(vni, ..)
             | Op::SetFdb(vni, ..)

@@ -1,0 +1,83 @@
+//! Checks a packet without outer headers, and restores the Ethernet header that its sender replaced.
+
+use overlay_common::{
+    Counter, DropReason, Ip16,
+    fast_path::{FrameV4, FrameV6},
+    header::{Eth, Header as _, ethertype},
+    map::{Fdb, Route},
+};
+
+use super::{Addresses, contains, ingress_route, is_own_vtep, remote_pod};
+use crate::{
+    context::Hop,
+    maps::{self, Network},
+    packet::Packet,
+    stage::{self, Outcome, Skb},
+};
+
+/// The frame is unchanged, and is not between two addresses of a directly routed network.
+pub(crate) const NOT_DIRECT: Outcome = -20;
+/// The frame is for the endpoint in `Context::hop`.
+pub(crate) const ACCEPTED: Outcome = -21;
+/// The frame is a probe from the node in `Context::hop`.
+pub(crate) const PROBE: Outcome = -22;
+
+/// Decides about a frame from the underlay device. `Context::hop` gets the VNI to count it under.
+#[unsafe(export_name = "direct_receive")]
+#[inline(never)]
+pub(crate) extern "C" fn check(skb: Skb) -> Outcome {
+    stage::run(skb, |pkt, context| match pull_headers(pkt) {
+        Some(pkt) => receive(pkt, &mut context.hop),
+        None => Ok(NOT_DIRECT),
+    })
+}
+
+/// Makes the addresses of a frame for this host readable.
+#[inline(always)]
+fn pull_headers(pkt: Packet<'_>) -> Option<Packet<'_>> {
+    if !pkt.is_for_host() || pkt.has_vlan_tag() {
+        return None;
+    }
+    let pkt = pkt.pull(FrameV4::LEN).ok()?;
+    if pkt.at::<Eth>(0).ok()?.ethertype == ethertype::IPV6 { pkt.pull(FrameV6::LEN).ok() } else { Some(pkt) }
+}
+
+#[inline(always)]
+fn receive(mut pkt: Packet<'_>, hop: &mut Hop) -> Result<Outcome, DropReason> {
+    let Some(Addresses { src, dst, is_probe }) = Addresses::of(&pkt) else { return Ok(NOT_DIRECT) };
+    if is_own_vtep(dst) || src.is_link_local() {
+        return Ok(NOT_DIRECT);
+    }
+    let Some(route) = ingress_route(dst) else { return Ok(NOT_DIRECT) };
+    hop.vni = route.vni;
+    let refused = if is_probe { DropReason::DirectProbe } else { DropReason::SpoofedDirect };
+    let Some((mac, node)) = sender(route, src) else {
+        // Clients outside the network may be routed here, and are left to the host's firewall.
+        return if contains(route, src) { Err(refused) } else { Ok(NOT_DIRECT) };
+    };
+    let macs = pkt.at::<FrameV4>(0)?.macs;
+    if node.delivery() != Fdb::UNDERLAY || !maps::vtep(node.to())?.is_sender_of(macs) {
+        return Err(refused);
+    }
+    if is_probe {
+        hop.fdb = node;
+        return Ok(PROBE);
+    }
+    hop.src = mac;
+    (hop.dst, hop.fdb) = maps::endpoint(Network::of_route(route), dst).ok_or(DropReason::UnknownMac)?;
+    match hop.fdb.delivery() {
+        Fdb::PEER => {}
+        Fdb::GATEWAY => return Err(DropReason::ForGateway),
+        _ => return Err(DropReason::SplitHorizon),
+    }
+    hop.write_macs(pkt.at_mut::<Eth>(0)?);
+    maps::count(Counter::FromDirect);
+    Ok(ACCEPTED)
+}
+
+/// The `MacAddr::word` of a source address in the network of an ingress route, and the FDB entry that locates it.
+#[inline(always)]
+fn sender(route: &Route, ip: Ip16) -> Option<(u64, Fdb)> {
+    let network = Network::of_route(route);
+    if route.pod_mask == 0 { maps::endpoint(network, ip) } else { remote_pod(network, ip) }
+}

@@ -1,0 +1,113 @@
+//! A pair falls back to VXLAN by itself, and its connections go on.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    thread,
+    time::{Duration, Instant},
+};
+
+use overlay_lab::{Lab, Load, direct, figure, hang_timeout, over_v4};
+use overlay_tests::support::{SUBNETS, addresses, container, forwarded, wait_for};
+
+use super::{lab, wait_direct};
+
+/// Makes the switch drop the packets that match.
+fn filter(lab: &Lab, matches: &[String]) {
+    let rules: String = matches.iter().map(|rule| format!("{rule} drop; ")).collect();
+    let table =
+        format!("table bridge cloud {{ chain filter {{ type filter hook forward priority 0; {rules}}}; }}");
+    lab.underlay.netns.run(&["nft", &format!("flush ruleset; {table}")]).expect("filtered");
+}
+
+/// Both ends of a connection from `a` to `b` in each family.
+fn connections(lab: &Lab) -> [(TcpStream, TcpStream); 2] {
+    addresses(2).map(|ip| {
+        let listener = container(lab, "b").netns.enter(|| TcpListener::bind((ip, 7000))).expect("entered");
+        let client = container(lab, "a").netns.enter(|| TcpStream::connect((ip, 7000))).expect("entered");
+        (client.expect("connected"), listener.expect("bound").accept().expect("accepted").0)
+    })
+}
+
+/// Exchanges data for some time, and returns the longest round trip.
+fn longest_stall((client, server): &mut (TcpStream, TcpStream), time: Duration) -> Duration {
+    let (start, mut longest, mut data) = (Instant::now(), Duration::ZERO, [7; 4000]);
+    while start.elapsed() < time {
+        let sent = Instant::now();
+        for (mut from, mut to) in [(&*client, &*server), (&*server, &*client)] {
+            to.set_read_timeout(Some(hang_timeout(Duration::from_secs(10)))).expect("set");
+            from.write_all(&data).expect("the connection is open");
+            to.read_exact(&mut data).expect("the data arrives");
+        }
+        longest = longest.max(sent.elapsed());
+        thread::sleep(Duration::from_millis(2));
+    }
+    longest
+}
+
+#[test]
+fn connections_survive_a_filter_on_container_addresses() {
+    let lab = lab("dirfilter", over_v4, |_| {});
+    let mut connections = connections(&lab);
+    let longest = thread::scope(|scope| {
+        let streams =
+            connections.each_mut().map(|pair| scope.spawn(|| longest_stall(pair, Duration::from_secs(2))));
+        wait_for("direct packets", Duration::from_secs(2), || forwarded(&lab.hosts[1], "from_direct") > 100);
+        filter(&lab, &[format!("ip saddr {}", SUBNETS[0]), format!("ip6 saddr {}", SUBNETS[1])]);
+        streams.map(|stream| stream.join().expect("no connection is lost")).into_iter().max()
+    });
+    figure("direct", "longest stall after a filter appears", format!("{:?}", longest.unwrap_or_default()));
+    direct::wait_mode(&lab.hosts[0], "h2", "vxlan", "the path drops").expect("fell back");
+    for pair in &mut connections {
+        longest_stall(pair, Duration::from_millis(50));
+    }
+    assert_eq!(lab.hosts[0].status().expect("status")["state"], "healthy");
+
+    // Each direction, family and protocol is probed.
+    filter(&lab, &["iifname h1 ip6 nexthdr tcp".to_owned()]);
+    direct::wait_mode(&lab.hosts[1], "h1", "direct", "").expect("returned");
+    direct::wait_mode(&lab.hosts[0], "h2", "mixed", "the path drops").expect("returned for IPv4");
+    for pair in &mut connections {
+        longest_stall(pair, Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn nothing_is_lost_when_an_agent_dies_or_the_mode_changes() {
+    let mut lab = lab("dirdown", over_v4, |_| {});
+    let load = Load::with_rate(&lab, "a", "b", 2000).expect("a load");
+    let wait_vxlan_from = |lab: &Lab, host: &str| {
+        let mut dump = lab.underlay.netns.command("tcpdump");
+        dump.args([
+            "-i",
+            host,
+            "-Q",
+            "in",
+            "-c",
+            "100",
+            "-w",
+            "/dev/null",
+            "udp dst port 4789 and udp[12:4] = 0x2a00",
+        ]);
+        let output = overlay_lab::output_within(&mut dump, hang_timeout(Duration::from_secs(10)));
+        assert!(output.expect("VXLAN packets").status.success());
+    };
+    // A dead agent cannot notice a filter, so its node stops sending directly. It still receives.
+    lab.hosts[0].kill_agent().expect("killed");
+    wait_vxlan_from(&lab, "h1");
+    direct::wait_mode(&lab.hosts[1], "h1", "direct", "").expect("the programs reply to probes");
+    lab.hosts[0].start_agent().expect("started");
+    wait_direct(&lab);
+
+    // The second node sees the change first.
+    lab.hosts[0].pause_agent(true).expect("paused");
+    lab.cluster.networks[0].options = "routing = \"vxlan\"\n".to_owned();
+    lab.write_cluster().expect("written");
+    wait_vxlan_from(&lab, "h2");
+    lab.hosts[0].pause_agent(false).expect("resumed");
+    direct::wait_mode(&lab.hosts[0], "h2", "vxlan", "").expect("turned off");
+    lab.cluster.networks[0].options = direct::AUTO.to_owned();
+    lab.write_cluster().expect("written");
+    wait_direct(&lab);
+    load.stop().expect("a report").assert_clean();
+}

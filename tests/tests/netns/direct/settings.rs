@@ -1,0 +1,39 @@
+//! Turning direct routing on and off through the API.
+
+use overlay_lab::{Engine, Options, direct, run};
+use overlay_tests::support::{BLUE, RED, addresses, assert_connected, container, hosts_of, start};
+
+use super::wait_direct;
+
+#[test]
+fn a_network_is_routed_directly_unless_that_is_unsafe() {
+    let mut lab =
+        hosts_of(&Options { engine: Engine::Gossip, ..Options::for_test("dirset", 2).expect("options") });
+    lab.declare_container(0, BLUE, "a", &addresses(1)).expect("a");
+    lab.declare_container(1, BLUE, "b", &addresses(2)).expect("b");
+    start(&mut lab);
+    let overlay = |line: &str| run(lab.hosts[0].overlay().args(line.split(' ')));
+    overlay("network update blue --routing auto").expect("updated");
+    wait_direct(&lab);
+    assert_connected(container(&lab, "a"), container(&lab, "b"));
+    assert_eq!(lab.hosts[1].query(&["network", "show", BLUE]).expect("shown")["routing"], "auto");
+    assert!(overlay("node list").expect("listed").lines().any(|line| line.trim_end().ends_with("direct")));
+
+    for (line, reason) in [
+        ("create x --routing auto --subnet 10.2.0.0/24 --encrypted", "would bypass the network's encryption"),
+        ("create x --routing auto --subnet 10.88.0.128/25", "overlaps 10.88.0.0/24 of the underlay"),
+        ("create x --routing auto --subnet 10.0.0.0/15", "overlaps 10.1.0.0/24 of network \"blue\""),
+        ("create x --routing direct --subnet 10.2.0.0/24", "auto"),
+        ("update red --routing auto", "of network \"blue\", which is routed directly too"),
+        ("update blue --encrypted", "would bypass the network's encryption"),
+    ] {
+        let error = format!("{:#}", overlay(&format!("network {line}")).expect_err(line));
+        assert!(error.contains(reason), "{line}: {error}");
+    }
+    assert_eq!(lab.hosts[0].query(&["network", "show", RED]).expect("shown")["routing"], "vxlan");
+    overlay("network create x --routing auto --subnet 10.2.0.0/24").expect("control");
+
+    overlay("network update blue --routing vxlan").expect("updated");
+    direct::wait_mode(&lab.hosts[1], "h1", "vxlan", "no endpoints").expect("turned off");
+    assert_connected(container(&lab, "a"), container(&lab, "b"));
+}
