@@ -24,6 +24,9 @@ pub(crate) const fn why_unreachable(reason: DropReason) -> Option<&'static str> 
         DropReason::ForgedAnchor => Some("only in `from_anchor`"),
         DropReason::NoBackend => Some("only for frames to a VIP"),
         DropReason::TableFull | DropReason::NoSourcePort => Some("only for tracked connections"),
+        DropReason::SpoofedDirect | DropReason::DirectFromHost | DropReason::DirectProbe => {
+            Some("only with direct routing")
+        }
         DropReason::NotVxlan => Some("only in `from_wireguard`"),
         DropReason::NotRouted | DropReason::TtlExceeded | DropReason::ForGateway => {
             Some("only for packets to a gateway")

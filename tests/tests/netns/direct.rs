@@ -17,7 +17,7 @@ use overlay_tests::{
 /// Two hosts with blue routed directly: `a` (1) on the first and `b` (2) on the second, and what `declare` adds.
 fn lab(name: &str, vteps: fn(u8) -> Vec<IpAddr>, declare: impl FnOnce(&mut Lab)) -> Lab {
     let mut lab = hosts_at(name, 2, vteps);
-    lab.cluster.networks[0].options = direct::AUTO.to_owned();
+    lab.cluster.networks[0].options = direct::AUTO.into();
     lab.declare_container(0, BLUE, "a", &addresses(1)).expect("a");
     lab.declare_container(1, BLUE, "b", &addresses(2)).expect("b");
     declare(&mut lab);
