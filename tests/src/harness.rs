@@ -9,6 +9,7 @@ use aya::{
 };
 use overlay_common::{
     Counter, DropReason,
+    direct::{Deadline, DirectKey},
     map::{
         DropKey, Fdb, FdbKey, GroupKey, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Route,
         RouteKey,
@@ -128,6 +129,7 @@ pub struct Kernel {
     pub members: HashMap<MapData, MemberKey, Member>,
     pub nets: HashMap<MapData, u32, Net>,
     pub routes: LpmTrie<MapData, RouteKey, Route>,
+    pub direct_paths: HashMap<MapData, DirectKey, Deadline>,
     pub services: ServiceMaps,
     pub groups: HashMap<MapData, GroupKey, Fdb>,
     pub replication: Array<MapData, u64>,
@@ -224,6 +226,7 @@ impl Kernel {
             members: take(&mut ebpf, "MEMBERS"),
             nets: take(&mut ebpf, "NETS"),
             routes: take(&mut ebpf, "ROUTES"),
+            direct_paths: take(&mut ebpf, "DIRECT_PATHS"),
             services: ServiceMaps::take(&mut ebpf),
             groups: take(&mut ebpf, "MCAST_GROUPS"),
             replication: take(&mut ebpf, "MCAST_RATES"),

@@ -9,6 +9,7 @@ mod anti_spoofing;
 mod arp;
 mod connections;
 mod dhcp;
+mod direct;
 mod ecn;
 mod encrypted;
 mod entropy;

@@ -3,11 +3,12 @@
 use overlay_common::DropReason;
 
 /// The sources of these tests that run frames.
-const SOURCES: [&str; 23] = [
+const SOURCES: [&str; 24] = [
     include_str!("anchor.rs"),
     include_str!("arp.rs"),
     include_str!("connections.rs"),
     include_str!("dhcp.rs"),
+    include_str!("direct.rs"),
     include_str!("ecn.rs"),
     include_str!("encrypted.rs"),
     include_str!("forward.rs"),
@@ -71,6 +72,9 @@ fn names_do_not_change() {
         "unheard",
         "table_full",
         "no_source_port",
+        "spoofed_direct",
+        "direct_from_host",
+        "direct_probe",
     ];
     // Later versions add to the end.
     assert_eq!(names[..expected.len()], expected);
