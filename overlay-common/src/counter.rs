@@ -30,11 +30,13 @@ pub enum Counter {
     ToDirect = 11,
     /// Packets that arrived without outer headers; those that are delivered also count as `FromUnderlay`.
     FromDirect = 12,
+    /// Packets to published ports that XDP sent to a VTEP; they also count as `ToUnderlay`.
+    XdpTx = 13,
 }
 
 impl Counter {
     /// All counters, in numeric order.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::ToUnderlay,
         Self::ToLocal,
         Self::FromUnderlay,
@@ -48,6 +50,7 @@ impl Counter {
         Self::Routed,
         Self::ToDirect,
         Self::FromDirect,
+        Self::XdpTx,
     ];
 
     /// The name used in listings and metrics.
@@ -66,6 +69,7 @@ impl Counter {
             Self::Routed => "routed",
             Self::ToDirect => "to_direct",
             Self::FromDirect => "from_direct",
+            Self::XdpTx => "xdp_tx",
         }
     }
 }

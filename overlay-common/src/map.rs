@@ -4,6 +4,7 @@ mod connection;
 mod fdb;
 mod multicast;
 mod net;
+mod published;
 mod route;
 mod service;
 
@@ -20,6 +21,7 @@ pub use self::{
         snoop_rate_slot, vtep_rate_slot,
     },
     net::Net,
+    published::{MAX_PUBLISHED, Published, PublishedKey},
     route::{MAX_ROUTES, Route, RouteKey, pod_mac},
     service::{
         Backend, BackendCounterKey, BackendKey, MAX_BACKENDS, MAX_SERVING, MAX_VIPS, Serving, ServingKey,

@@ -3,6 +3,7 @@
 //! `parse` derives a packet's key, `follow` finds its connection and updates the state, `open` creates one, and `nat`
 //! rewrites the packet. Packets that need none of this meet only a flag of their FDB entry.
 
+pub(crate) mod bypass;
 mod follow;
 mod nat;
 mod open;
@@ -132,34 +133,42 @@ pub(crate) fn outbound(skb: Skb, delivery: u8) -> Result<Outbound, DropReason> {
     Ok(if outcome == TRACKED { Outbound::Tracked } else { unrelated })
 }
 
-/// Tracks and translates a packet that is about to enter the endpoint of an FDB entry.
+/// Tracks and translates a packet that is about to enter the endpoint of an FDB entry. Returns `None` if it has been
+/// redirected to an external client instead.
 #[inline(always)]
-pub(crate) fn inbound(pkt: Packet<'_>, fdb: Fdb) -> Result<Packet<'_>, DropReason> {
+pub(crate) fn inbound(pkt: Packet<'_>, fdb: Fdb) -> Result<Option<Packet<'_>>, DropReason> {
     if fdb.flags() & (Fdb::SERVICES | Fdb::PUBLISHED) == 0 {
-        return Ok(pkt);
+        return Ok(Some(pkt));
     }
     let is_client = maps::port_tracking(fdb.to()).is_client != 0;
     // The host's port is where external clients come from.
     let is_published = fdb.flags() & (Fdb::PUBLISHED | Fdb::HOST) == Fdb::PUBLISHED;
     if is_client || is_published {
-        stage::result(track_inbound(pkt.skb(), u64::from(fdb.to()), is_client.into(), is_published.into()))?;
+        let outcome = track_inbound(pkt.skb(), u64::from(fdb.to()), is_client.into(), is_published.into());
+        if stage::result(outcome)? != DONE {
+            return Ok(None);
+        }
     }
-    Ok(pkt)
+    Ok(Some(pkt))
 }
 
 #[unsafe(export_name = "conntrack_inbound")]
 #[inline(never)]
 extern "C" fn track_inbound(skb: Skb, ifindex: u64, is_client: u64, is_published: u64) -> Outcome {
-    inbound_stages(skb, ifindex, is_client != 0, is_published != 0)
-        .map_or_else(|reason| reason as Outcome, |()| DONE)
+    inbound_stages(skb, ifindex, is_client != 0, is_published != 0).unwrap_or_else(|reason| reason as Outcome)
 }
 
 #[inline(always)]
-fn inbound_stages(skb: Skb, ifindex: u64, is_client: bool, is_published: bool) -> Result<(), DropReason> {
+fn inbound_stages(
+    skb: Skb,
+    ifindex: u64,
+    is_client: bool,
+    is_published: bool,
+) -> Result<Outcome, DropReason> {
     let may_be_external = is_published && !parse::has_derived_source(skb);
     // A packet that cannot be parsed belongs to no connection, and is the endpoint's to drop.
     if !(is_client || may_be_external) || parse::inbound(skb, ifindex) != DONE {
-        return Ok(());
+        return Ok(DONE);
     }
     let mut outcome = if is_client { stage::result(follow(0))? } else { UNKNOWN };
     if outcome != TRACKED && may_be_external && parse::ingress_host(skb) == DONE {
@@ -168,5 +177,10 @@ fn inbound_stages(skb: Skb, ifindex: u64, is_client: bool, is_published: bool) -
             outcome = open::open(skb, Kind::ReturnPath)?;
         }
     }
-    if outcome == TRACKED { translate(skb) } else { Ok(()) }
+    if outcome != TRACKED {
+        return Ok(DONE);
+    }
+    translate(skb)?;
+    let is_bypass = maps::context()?.tracking.connection().has(Connection::BYPASS);
+    Ok(if is_bypass { crate::bypass::reply(skb) } else { DONE })
 }

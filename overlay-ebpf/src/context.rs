@@ -6,7 +6,7 @@ use overlay_common::{
     map::{Fdb, Port, Slice},
 };
 
-use crate::{conntrack::Tracking, inner::Flow, maps::Network, outer::Outer, service::Selection};
+use crate::{conntrack::Tracking, fib, inner::Flow, maps::Network, outer::Outer, service::Selection};
 
 /// The state of one packet. Nothing in it outlives the packet, and nothing is reset before the next one.
 #[repr(C)]
@@ -21,6 +21,8 @@ pub(crate) struct Context {
     pub(crate) outer: Outer,
     pub(crate) tracking: Tracking,
     pub(crate) selection: Selection,
+    /// The underlay route of a packet that XDP transmits.
+    pub(crate) next_hop: fib::Route,
 }
 
 /// The network of the port that a packet came from.

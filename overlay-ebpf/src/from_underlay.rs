@@ -10,7 +10,7 @@ use overlay_common::{
 
 use self::slow_path::{DELIVER, DELIVER_UNPARSED, FLOOD_REQUEST, PASS, PROBE, REDIRECTED, REPLICATE};
 use crate::{
-    Dropped, Verdict,
+    Dropped, Verdict, bypass,
     context::Hop,
     deliver, direct, fast_path, maps, multicast, outer,
     packet::Packet,
@@ -23,7 +23,10 @@ pub(crate) fn run(ctx: &TcContext) -> Result<Verdict, Dropped> {
     if let Some((vni, fdb)) = pkt.xdp_meta().and_then(|meta| meta.read()) {
         return deliver_from_xdp(pkt, fdb).map_err(|reason| Dropped { vni, reason });
     }
-    receive::<false>(pkt)
+    match receive::<false>(pkt)? {
+        Verdict::Pass => bypass::from_client(&Packet::new(ctx)),
+        verdict @ (Verdict::Redirected | Verdict::Copied) => Ok(verdict),
+    }
 }
 
 /// Entry point for L3 underlay devices. A packet that may be ours gets an Ethernet header, which the rest of the code

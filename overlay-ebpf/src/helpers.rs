@@ -62,6 +62,13 @@ pub(crate) fn redirect_neigh(_pkt: Packet<'_>, via: &Via) -> Result<Verdict, Dro
     accepted(unsafe { bpf_redirect_neigh(via.ifindex, params, size_of::<bpf_redir_neigh>() as i32, 0) })
 }
 
+/// Transmits on a device, to the next hop of the host's route for the packet.
+#[inline(always)]
+pub(crate) fn redirect_routed(_pkt: Packet<'_>, ifindex: u32) -> Result<Verdict, DropReason> {
+    // SAFETY: the null pointer has size 0 and is not read.
+    accepted(unsafe { bpf_redirect_neigh(ifindex, core::ptr::null_mut(), 0, 0) })
+}
+
 /// The MTU of a device, if the frame or its GSO segments exceed it.
 #[inline(always)]
 pub(crate) fn exceeded_mtu(pkt: &Packet<'_>, ifindex: u32) -> Option<u16> {

@@ -6,7 +6,7 @@
 //! Receive: `from_underlay` runs on the underlay device (outer headers, VTEP membership, FDB lookup), decapsulates, and
 //! delivers into the container's namespace. Packets that need the kernel's own decapsulation go through the host stack
 //! to the anchor, our fallback vxlan device, and on to `from_anchor`. With XDP enabled, `xdp_underlay` decapsulates
-//! fast-path packets first.
+//! fast-path packets first, and may balance published ports (`bypass` has the TC side of that).
 //!
 //! `to_underlay` runs on the underlay's egress and drops VXLAN for our networks that these programs did not build.
 //! `from_l3` and `to_l3` replace the two underlay programs on devices without Ethernet headers (WireGuard, GRE, PPP).
@@ -20,6 +20,7 @@
 #![no_std]
 #![cfg_attr(target_arch = "bpf", feature(asm_experimental_arch))]
 
+mod bypass;
 mod conntrack;
 mod context;
 mod decap;
@@ -28,6 +29,7 @@ mod dhcp;
 mod direct;
 mod encap;
 mod fast_path;
+mod fib;
 mod from_anchor;
 mod from_container;
 mod from_underlay;
@@ -167,7 +169,8 @@ pub fn send(ctx: &TcContext) -> i32 {
 pub fn xdp_underlay(ctx: &XdpContext) -> u32 {
     match xdp_underlay::run(ctx) {
         // Decapsulated or not, the frame continues to TC.
-        Ok(()) => xdp_action::XDP_PASS,
+        Ok(xdp_underlay::Action::Pass) => xdp_action::XDP_PASS,
+        Ok(xdp_underlay::Action::Transmit) => xdp_action::XDP_TX,
         Err(Dropped { vni, reason }) => {
             maps::count_drop(vni, reason);
             xdp_action::XDP_DROP

@@ -3,6 +3,7 @@
 mod connections;
 mod direct;
 mod multicast;
+mod published;
 mod services;
 
 use aya_ebpf::{
@@ -26,6 +27,7 @@ pub(crate) use self::{
     },
     direct::{is_direct_net, is_direct_path},
     multicast::{charge_rate, copies, has_multicast, is_within_rate, listener, message, submit},
+    published::published,
     services::{affinity, backend, count_flow, serving, set_affinity, vip},
 };
 use crate::context::Context;
@@ -73,7 +75,7 @@ static CONTEXT: PerCpuArray<Context> = PerCpuArray::with_max_entries(1, 0);
 #[inline(always)]
 pub(crate) fn context() -> Result<&'static mut Context, DropReason> {
     let context = CONTEXT.get_ptr_mut(0).ok_or(DropReason::KernelRefused)?;
-    // SAFETY: the element is per-CPU, and TC programs do not preempt each other on a CPU. It starts as zeros, which
+    // SAFETY: the element is per-CPU, and TC and XDP programs do not preempt each other on a CPU. It starts as zeros, which
     // are valid for its fields, and only these programs write it.
     Ok(unsafe { &mut *context })
 }

@@ -46,38 +46,30 @@ pub(crate) struct Selection {
 #[inline(never)]
 pub(crate) extern "C" fn select(skb: Skb, has_backend: u64) -> Outcome {
     stage::run(skb, |pkt, Context { source, hop, tracking, selection, .. }| {
-        let key = tracking.key();
-        let has_ports = matches!(key.protocol, protocol::TCP | protocol::UDP | protocol::SCTP);
-        let set = &mut selection.key.vip;
-        *set = VipKey::all(source.vni, key.dst);
-        let Some((lists_ports, missing)) = locate(hop.fdb, set) else { return Ok(NO_VIP) };
-        // An address with other uses may have become a VIP while netfilter was translating this connection.
-        if missing == NO_VIP && key.protocol == protocol::TCP && !tcp::is_syn(tracking.headers.flags) {
-            return Ok(NO_VIP);
-        }
-        if lists_ports && has_ports {
-            (set.protocol, set.port, set.clients) = (key.protocol, key.dst_port, clients(pkt.mark()));
-        } else if missing == NO_VIP {
-            return Ok(NO_VIP);
-        }
-        let Some(vip) = find(set) else { return Ok(missing) };
-        // 0: each backend has its own port.
-        let mut port = [0; 2];
-        if !vip.has(Vip::OWN_BACKENDS) {
-            (set.protocol, set.port) = (0, [0; 2]);
-            port = if vip.target == [0; 2] || !has_ports { key.dst_port } else { vip.target };
-        }
-        if has_backend != 0 && selection.may_keep(tracking, &vip, port) {
-            return Ok(KEEP);
-        }
-        if vip.backends == 0 {
-            return if vip.has(Vip::DROPS_IF_EMPTY) { Err(DropReason::NoBackend) } else { Ok(REJECT) };
-        }
-        selection.pick(tracking, &vip)?;
-        if !vip.has(Vip::OWN_BACKENDS) {
-            selection.backend.port = port;
-        }
-        Ok(SELECTED)
+        selection.select(
+            tracking,
+            tracking.key(),
+            (source.vni, hop.fdb),
+            clients(pkt.mark()),
+            has_backend != 0,
+        )
+    })
+}
+
+/// Like `select`, for an external client's flow that bypasses netfilter. Its entry names the VIP.
+#[unsafe(export_name = "service_select_published")]
+#[inline(never)]
+pub(crate) extern "C" fn select_published(has_backend: u64) -> Outcome {
+    stage::run_without_packet(|Context { tracking, selection, .. }| {
+        tracking.set_vip_key();
+        let key = tracking.vip_key();
+        let network = Network::of(maps::port(key.ifindex)?);
+        // The host would send to the gateway if the VIP is outside the subnets.
+        let fdb = match maps::endpoint(network, key.dst) {
+            Some((_, fdb)) => fdb,
+            None => Fdb::gateway().with_flags(Fdb::SERVICES),
+        };
+        selection.select(tracking, key, (network.vni, fdb), VipKey::EXTERNAL, has_backend != 0)
     })
 }
 
@@ -123,6 +115,49 @@ fn find(key: &mut VipKey) -> Option<Vip> {
 }
 
 impl Selection {
+    /// Selects for the flow with this key, whose frames go to an FDB entry in the network with this VNI.
+    #[inline(always)]
+    fn select(
+        &mut self,
+        tracking: &Tracking,
+        key: &ConnectionKey,
+        (vni, fdb): (u32, Fdb),
+        clients: u8,
+        has_backend: bool,
+    ) -> Result<Outcome, DropReason> {
+        let has_ports = matches!(key.protocol, protocol::TCP | protocol::UDP | protocol::SCTP);
+        let set = &mut self.key.vip;
+        *set = VipKey::all(vni, key.dst);
+        let Some((lists_ports, missing)) = locate(fdb, set) else { return Ok(NO_VIP) };
+        // An address with other uses may have become a VIP while netfilter was translating this connection.
+        if missing == NO_VIP && key.protocol == protocol::TCP && !tcp::is_syn(tracking.headers.flags) {
+            return Ok(NO_VIP);
+        }
+        if lists_ports && has_ports {
+            (set.protocol, set.port, set.clients) = (key.protocol, key.dst_port, clients);
+        } else if missing == NO_VIP {
+            return Ok(NO_VIP);
+        }
+        let Some(vip) = find(set) else { return Ok(missing) };
+        // 0: each backend has its own port.
+        let mut port = [0; 2];
+        if !vip.has(Vip::OWN_BACKENDS) {
+            (set.protocol, set.port) = (0, [0; 2]);
+            port = if vip.target == [0; 2] || !has_ports { key.dst_port } else { vip.target };
+        }
+        if has_backend && self.may_keep(tracking, &vip, port) {
+            return Ok(KEEP);
+        }
+        if vip.backends == 0 {
+            return if vip.has(Vip::DROPS_IF_EMPTY) { Err(DropReason::NoBackend) } else { Ok(REJECT) };
+        }
+        self.pick(tracking, key, &vip)?;
+        if !vip.has(Vip::OWN_BACKENDS) {
+            self.backend.port = port;
+        }
+        Ok(SELECTED)
+    }
+
     /// Whether a flow's backend still serves; `port` is the target port of a default backend set.
     #[inline(always)]
     fn may_keep(&mut self, tracking: &Tracking, vip: &Vip, port: [u8; 2]) -> bool {
@@ -147,8 +182,7 @@ impl Selection {
     /// Picks a backend by a hash of the flow, so that a flow whose entry was lost finds the same one while the backends
     /// are unchanged.
     #[inline(always)]
-    fn pick(&mut self, tracking: &Tracking, vip: &Vip) -> Result<(), DropReason> {
-        let key = tracking.key();
+    fn pick(&mut self, tracking: &Tracking, key: &ConnectionKey, vip: &Vip) -> Result<(), DropReason> {
         self.key.index = entropy::pick_index(vip.backends, key.hash());
         // The agent may just have shortened the list, and the memory of its last entry may have been reused.
         if !self.load_backend() {

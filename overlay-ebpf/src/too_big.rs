@@ -29,7 +29,8 @@ use crate::{
 pub(crate) extern "C" fn reply(skb: Skb) -> Outcome {
     stage::run(skb, |pkt, Context { flow, hop, .. }| {
         let eth = *pkt.at::<Eth>(0)?;
-        let net = maps::net(hop.vni);
+        // Outside a port the sender is an external client, which has no route to the gateway.
+        let net = if maps::port(pkt.ifindex()).is_ok() { maps::net(hop.vni) } else { None };
         match flow.family {
             Family::V4 => reply_v4(pkt, net, &eth, flow, hop.mtu)?,
             Family::V6 => reply_v6(pkt, net, &eth, flow, hop.mtu)?,

@@ -5,6 +5,11 @@
 //! A frame that differs in any way from what our VTEPs send passes untouched, and `from_underlay` handles it as if there
 //! were no XDP. The checks here are a stricter version of those in `outer` and `from_underlay`, so that program would
 //! have reached the same verdict.
+//!
+//! Other frames may be for a published port, which `balance` handles.
+
+mod balance;
+mod transmit;
 
 use aya_ebpf::programs::XdpContext;
 use network_types::ip::Ipv6Hdr;
@@ -12,7 +17,7 @@ use overlay_common::{
     DropReason, MacAddr, XdpMeta, ecn,
     fast_path::Tunnel,
     header::{Eth, ethertype, protocol},
-    map::{Fdb, Member},
+    map::{Fdb, Member, NodeConfig},
 };
 
 use crate::{
@@ -21,15 +26,36 @@ use crate::{
     packet::{ETH, xdp::Frame},
 };
 
+/// The verdict for a frame that is not dropped.
+pub(crate) enum Action {
+    /// It continues to TC.
+    Pass,
+    /// It leaves through the device that received it.
+    Transmit,
+}
+
 #[inline(always)]
-pub(crate) fn run(ctx: &XdpContext) -> Result<(), Dropped> {
-    let mut frame = Frame::new(ctx);
-    let Some(tunnel) = parse_tunnel(&frame) else { return Ok(()) };
-    let Some(member) = maps::membership(tunnel.vni, tunnel.src) else { return check_sender(&frame, &tunnel) };
+pub(crate) fn run(ctx: &XdpContext) -> Result<Action, Dropped> {
+    let frame = Frame::new(ctx);
+    let (Ok(config), Some(eth)) = (maps::config(), frame.at::<Eth>(0)) else { return Ok(Action::Pass) };
+    // The kernel has not yet filtered out frames for other hosts (`eth_type_trans`).
+    if eth.dst != config.mac {
+        return Ok(Action::Pass);
+    }
+    match parse_tunnel(&frame, config) {
+        Some(tunnel) => receive(frame, &tunnel).map(|()| Action::Pass),
+        None => balance::run(ctx),
+    }
+}
+
+/// Drops or decapsulates fast-path VXLAN.
+#[inline(always)]
+fn receive(mut frame: Frame<'_>, tunnel: &Tunnel) -> Result<(), Dropped> {
+    let Some(member) = maps::membership(tunnel.vni, tunnel.src) else { return check_sender(&frame, tunnel) };
     if !Frame::can_pop() {
         return Ok(());
     }
-    let Some(fdb) = endpoint(&mut frame, &tunnel, member) else { return Ok(()) };
+    let Some(fdb) = endpoint(&mut frame, tunnel, member) else { return Ok(()) };
     let vni = tunnel.vni;
     match frame.pop(tunnel.inner, XdpMeta::new(vni, fdb)) {
         None | Some(Ok(())) => Ok(()),
@@ -39,14 +65,8 @@ pub(crate) fn run(ctx: &XdpContext) -> Result<(), Dropped> {
 
 /// Parses the outer headers of a frame to our VTEP and port; `None` if it is not fast-path VXLAN.
 #[inline(always)]
-fn parse_tunnel(frame: &Frame<'_>) -> Option<Tunnel> {
-    let config = maps::config().ok()?;
-    let eth = frame.at::<Eth>(0)?;
-    // The kernel has not yet filtered out frames for other hosts (`eth_type_trans`).
-    if eth.dst != config.mac {
-        return None;
-    }
-    match eth.ethertype {
+fn parse_tunnel(frame: &Frame<'_>, config: &NodeConfig) -> Option<Tunnel> {
+    match frame.at::<Eth>(0)?.ethertype {
         ethertype::IPV4 => Tunnel::v4(frame.at(0)?, frame.len(), config),
         ethertype::IPV6 => Tunnel::v6(frame.at(0)?, frame.len(), config),
         _ => None,

@@ -3,6 +3,7 @@
 pub mod direct;
 pub mod event;
 pub mod plan;
+mod published;
 pub mod state;
 mod vip;
 
@@ -15,7 +16,10 @@ use std::{
 use ipnet::{IpNet, Ipv4Net};
 use overlay_common::{MacAddr, Vni};
 
-pub use self::vip::{BackendSet, BackendSetKey, Clients, Vip};
+pub use self::{
+    published::{PublishedMatch, PublishedPorts, PublishedTarget},
+    vip::{BackendSet, BackendSetKey, Clients, Vip},
+};
 use crate::tables::event::NextHop;
 
 /// The index of a network device.
@@ -51,6 +55,8 @@ pub struct Tables {
     pub listeners: BTreeMap<(Vni, Group, Listener), bool>,
     /// The local endpoints by the host side of their veth.
     pub ports: BTreeMap<Ifindex, Port>,
+    /// The published ports that XDP balances.
+    pub published: PublishedPorts,
     /// The attached programs.
     pub hooks: BTreeSet<Hook>,
 }
@@ -71,6 +77,7 @@ impl Tables {
             routes: select_entries(&self.routes, all().flat_map(|other| other.routes.keys())),
             listeners: select_entries(&self.listeners, all().flat_map(|other| other.listeners.keys())),
             ports: select_entries(&self.ports, all().flat_map(|other| other.ports.keys())),
+            published: select_entries(&self.published, all().flat_map(|other| other.published.keys())),
             hooks: select_keys(&self.hooks, all().flat_map(|other| &other.hooks)),
         }
     }

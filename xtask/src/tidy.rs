@@ -18,6 +18,7 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-common/src/map.rs", "marks the types that maps may hold"),
     ("overlay-ebpf/src/bin/reference.rs", "calls helpers and reads packets, for benches only"),
     ("overlay-ebpf/src/fast_path.rs", "exports a switch by name"),
+    ("overlay-ebpf/src/fib.rs", "looks up the host's routes"),
     ("overlay-ebpf/src/helpers.rs", "calls the kernel's helpers"),
     ("overlay-ebpf/src/main.rs", "exports the programs and the licence by name"),
     ("overlay-ebpf/src/maps.rs", "reads and writes what maps point to"),

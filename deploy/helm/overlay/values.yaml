@@ -10,6 +10,9 @@ imagePullSecrets: []
 # With routing: auto (default vxlan), nodes on one link exchange pod traffic without VXLAN headers where probes pass.
 # With allow_ips_annotation (default false), whoever can create a pod can give it additional source addresses.
 kubernetes: {}
+# Keys of [node] in overlay.toml: underlay_mode (default "auto"), xdp_load_balancing (default false).
+# With xdp_load_balancing, NodePorts and load balancer addresses bypass the host's firewall.
+node: {}
 # Keys of [firewall] in overlay.toml: routed_clients (default false), forward_rules (default true).
 firewall: {}
 # Additional sections of overlay.toml, as text.

@@ -3,6 +3,8 @@
 //! A connection is tracked at the port of a local endpoint, with one entry per direction. An entry's key is the tuple
 //! that arrives, and its value is the tuple to rewrite it to. The inverse of that is the key of the other entry, its
 //! *twin*. The entry of the original direction holds the connection's state.
+//!
+//! A connection that XDP opened (`Connection::BYPASS`) arrives at no port, so its original key has `NO_PORT`.
 
 use super::{Backend, map_type};
 use crate::{
@@ -48,6 +50,8 @@ impl ConnectionKey {
     pub const OUTBOUND: u8 = 0;
     /// Direction: the packet is delivered to the endpoint.
     pub const INBOUND: u8 = 1;
+    /// In place of an interface index: the packet comes from an external client, and has not passed netfilter.
+    pub const NO_PORT: u32 = 0;
 
     /// The hash of the tuple.
     #[inline(always)]
@@ -63,6 +67,9 @@ impl ConnectionKey {
         copy(&mut self.dst, &entry.src);
         (self.src_port, self.dst_port) = (entry.dst_port, entry.src_port);
         (self.ifindex, self.protocol) = (key.ifindex, key.protocol);
+        if entry.has(Connection::BYPASS) {
+            self.ifindex = if entry.has(Connection::REPLY) { Self::NO_PORT } else { entry.host_port };
+        }
         self.direction = key.direction ^ u8::from(!entry.has(Connection::HAIRPIN));
         let has_via = entry.has(Connection::RETURN_PATH) && entry.has(Connection::REPLY);
         self.via = MacAddr::from_word(if has_via { entry.mac.word() } else { 0 });
@@ -90,8 +97,13 @@ map_type! {
         pub progress: Progress,
         /// `ConntrackConfig::generation` when the backend was last known to be serving.
         pub generation: u32,
-        /// Zero. Room for a policy's verdict, rule and revision, and for this direction's packet and byte counts.
-        pub reserved: [u32; 7],
+        /// In an original entry with `Connection::BYPASS`, as in `Published`. Other entries do not use these fields.
+        pub host_port: u32,
+        /// See `host_port`.
+        pub vip: Ip16,
+        /// See `host_port`.
+        pub vip_port: [u8; 2],
+        reserved: [u8; 6],
     } size 88, align 8
 }
 
@@ -112,6 +124,10 @@ impl Connection {
     pub const RESERVATION: u16 = 1 << 6;
     /// With `RETURN_PATH`: the client is in another node's pod CIDR, so the fast path would route replies to it directly.
     pub const FROM_POD: u16 = 1 << 7;
+    /// XDP opened the connection, which bypasses netfilter: it is translated from the published port to the backend.
+    pub const BYPASS: u16 = 1 << 8;
+    /// Not a connection: translates a packet of a `BYPASS` connection that netfilter has translated to the VIP.
+    pub const ALIAS: u16 = 1 << 9;
 
     /// Whether any of these flags is set.
     #[inline(always)]
@@ -224,13 +240,15 @@ map_type! {
         pub has_direct: u8,
         /// The port has had a flow of an external client.
         pub has_external: u8,
-        pad: [u8; 5],
+        /// In the slot of `ConnectionKey::NO_PORT`: there may be connections with `Connection::BYPASS`.
+        pub has_bypass: u8,
+        pad: [u8; 4],
     } size 8, align 1
 }
 
 impl PortTracking {
     /// A port that has had no entries.
-    pub const NONE: Self = Self { is_client: 0, has_direct: 0, has_external: 0, pad: [0; 5] };
+    pub const NONE: Self = Self { is_client: 0, has_direct: 0, has_external: 0, has_bypass: 0, pad: [0; 4] };
 
     /// A port's slot. Ports may share one, which only costs extra lookups.
     #[inline(always)]
@@ -243,6 +261,9 @@ impl PortTracking {
     pub const fn add(&mut self, original: &Connection) {
         if original.has(Connection::EXTERNAL) && self.has_external == 0 {
             self.has_external = 1;
+        }
+        if original.has(Connection::BYPASS) && self.has_bypass == 0 {
+            self.has_bypass = 1;
         }
         if original.has(Connection::FROM_POD) {
             self.has_direct = 1;

@@ -2,7 +2,7 @@
 
 use core::net::{IpAddr, Ipv4Addr};
 
-use crate::map::map_type;
+use crate::{Ip16, map::map_type};
 
 /// `AF_INET`.
 const AF_INET: u32 = 2;
@@ -38,6 +38,13 @@ impl Via {
         }
     }
 
+    /// The neighbour's address, for the programs.
+    #[inline(always)]
+    pub const fn ip(&self) -> Ip16 {
+        let [a, b, c, d, ..] = self.addr;
+        if self.family == AF_INET6 { Ip16::v6(self.addr) } else { Ip16::v4([a, b, c, d]) }
+    }
+
     /// The neighbour's address.
     pub fn addr(&self) -> IpAddr {
         let [a, b, c, d, ..] = self.addr;
@@ -66,6 +73,12 @@ impl Multipath {
     /// The next hops in use.
     pub fn hops(&self) -> impl Iterator<Item = &Via> {
         self.hops.iter().take(self.count as usize)
+    }
+
+    /// Whether a next hop is at this device.
+    #[inline(always)]
+    pub fn has_device(&self, ifindex: u32) -> bool {
+        self.hops.iter().any(|via| via.ifindex == ifindex)
     }
 
     /// The next hop of the flow with this outer UDP source port.

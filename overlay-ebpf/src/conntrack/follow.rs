@@ -91,6 +91,11 @@ impl Tracking {
         if this.entry.has(Connection::RESERVATION) || is_reply && tcp::is_syn(flags) {
             return Ok(UNKNOWN);
         }
+        if this.entry.has(Connection::ALIAS) {
+            // Netfilter may hold the packet until its other fragments arrive.
+            let is_fresh = this.entry.progress.idle(self.now) <= FRAGMENT_TIMEOUT && !tcp::is_syn(flags);
+            return Ok(if is_fresh && self.packet.load_twin(true).is_some() { TRACKED } else { UNKNOWN });
+        }
         // An assured connection that stays open needs no look at its reply entry.
         if is_reply
             || !this.is_assured

@@ -76,9 +76,11 @@ extern "C" fn translate_error(skb: Skb) -> Outcome {
         } else {
             (protocol::ICMP, ports)
         };
-        // A router's address stays, unless the error returns to the host that sent it.
+        // A router's address stays, unless the error returns to the host that sent it, or leaves the overlay.
         let is_from_peer = headers.error_src == key.src;
-        let src = if is_from_peer || to.has(Connection::HAIRPIN) { &to.src } else { &headers.error_src };
+        let leaves = to.has(Connection::BYPASS) && to.has(Connection::REPLY);
+        let src =
+            if is_from_peer || leaves || to.has(Connection::HAIRPIN) { &to.src } else { &headers.error_src };
         let pkt = if is_from_peer { set_peer_mac(pkt, tracking)? } else { pkt };
         let (pkt, addresses) =
             set_addresses(pkt, headers, ETH, [&headers.error_src, &key.dst], [src, &to.dst])?;

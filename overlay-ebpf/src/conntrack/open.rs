@@ -110,7 +110,7 @@ extern "C" fn prepare(skb: Skb, kind: u64) -> Outcome {
 
 #[unsafe(export_name = "conntrack_allocate")]
 #[inline(never)]
-extern "C" fn allocate() -> Outcome {
+pub(super) extern "C" fn allocate() -> Outcome {
     for attempt in 0..ATTEMPTS {
         let is_free = release(attempt) == DONE;
         let outcome = claim(attempt, u64::from(is_free));
@@ -175,7 +175,7 @@ extern "C" fn claim(attempt: u64, is_free: u64) -> Outcome {
             return Err(maps::refuse(limit));
         }
         twin.entry.set_reply(&this.key, &this.entry, &tracking.headers.peer_mac);
-        maps::track_port(this.key.ifindex, &this.entry);
+        maps::track_port(twin.key.ifindex, &this.entry);
         // The original comes first: another CPU would take a reply entry without one for a leftover.
         if !this.store() {
             return Err(DropReason::KernelRefused);
@@ -185,7 +185,7 @@ extern "C" fn claim(attempt: u64, is_free: u64) -> Outcome {
             return Ok(TAKEN);
         }
         if this.entry.has(Connection::SERVICE) {
-            maps::count_flow(selection.key.vip.vni, this.key.dst, this.entry.dst);
+            maps::count_flow(selection.key.vip.vni, selection.key.vip.vip, this.entry.dst);
         }
         tracking.record_fragment(true);
         Ok(TRACKED)
@@ -195,7 +195,7 @@ extern "C" fn claim(attempt: u64, is_free: u64) -> Outcome {
 impl Tracking {
     /// The packet, as the first of a connection.
     #[inline(always)]
-    const fn segment(&self) -> Segment {
+    pub(super) const fn segment(&self) -> Segment {
         Segment { protocol: self.key().protocol, flags: self.headers.flags, is_reply: false }
     }
 

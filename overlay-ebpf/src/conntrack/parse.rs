@@ -78,7 +78,7 @@ impl Headers {
 
     /// Whether the packet is the first fragment of a datagram other than an ICMP error.
     #[inline(always)]
-    pub(super) const fn is_first_fragment(&self) -> bool {
+    pub(crate) const fn is_first_fragment(&self) -> bool {
         self.bits & Self::FIRST_FRAGMENT != 0 && !self.is_error()
     }
 
@@ -99,6 +99,12 @@ impl Headers {
         }
     }
 
+    /// Describes an unfragmented packet that is no ICMP error, for code that needs no offsets.
+    #[inline(always)]
+    pub(super) const fn set_plain(&mut self, is_v6: bool, flags: u8) {
+        (self.ip, self.flags, self.bits) = (ETH as u16, flags, if is_v6 { Self::V6 } else { 0 });
+    }
+
     #[inline(always)]
     const fn set_fragment(&mut self, id: [u8; 4], is_later: bool) {
         self.datagram = id;
@@ -116,6 +122,12 @@ pub(super) fn outbound(skb: Skb) -> Outcome {
 #[inline(always)]
 pub(super) fn inbound(skb: Skb, ifindex: u64) -> Outcome {
     parse(skb, ifindex, ConnectionKey::INBOUND.into())
+}
+
+/// Parses a packet from an external client that has not passed netfilter. Returns `DONE` or `NO_FLOW`.
+#[inline(always)]
+pub(super) fn external(skb: Skb) -> Outcome {
+    parse(skb, ConnectionKey::NO_PORT.into(), ConnectionKey::OUTBOUND.into())
 }
 
 #[unsafe(export_name = "conntrack_parse")]

@@ -47,7 +47,8 @@ impl Pair {
     /// Deletes the entry, and its twin if it has one.
     #[inline(always)]
     pub(super) fn delete(&mut self, has_external: bool) {
-        if !self.this().entry.has(Connection::RESERVATION) && self.load_twin(has_external).is_some() {
+        let has_twin = !self.this().entry.has(Connection::RESERVATION | Connection::ALIAS);
+        if has_twin && self.load_twin(has_external).is_some() {
             self.both().1.delete();
         }
         self.this().delete();

@@ -60,6 +60,31 @@ impl<'a> Frame<'a> {
         unsafe { bpf_xdp_get_buff_len(self.ctx.ctx) as usize }
     }
 
+    /// Whether the frame has only one buffer. Many drivers cannot transmit more.
+    #[inline(always)]
+    pub fn is_linear(&self) -> bool {
+        self.len() == self.ctx.data_end() - self.ctx.data()
+    }
+
+    /// Interface index of the device that received the frame.
+    #[inline(always)]
+    pub fn ifindex(&self) -> u32 {
+        self.ctx.ingress_ifindex() as u32
+    }
+
+    /// The raw context, for helpers that do not touch the frame.
+    #[inline(always)]
+    pub const fn context(&self) -> *mut core::ffi::c_void {
+        self.ctx.ctx.cast()
+    }
+
+    /// Adds `by` bytes at the front. Returns `None`, with the frame unchanged, if the driver has no headroom.
+    #[inline(always)]
+    pub fn push(self, by: usize) -> Option<Self> {
+        // SAFETY: the context is the one the program was called with.
+        (unsafe { bpf_xdp_adjust_head(self.ctx.ctx, -(by as i32)) } == 0).then_some(self)
+    }
+
     /// Removes `by` bytes from the front and prepends metadata. Returns `None`, with the frame unchanged, if the driver
     /// has no room for metadata.
     #[inline(always)]

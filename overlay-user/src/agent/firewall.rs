@@ -6,6 +6,7 @@ mod blocked;
 mod forwarding;
 pub(super) mod ports;
 mod rules;
+mod xdp;
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,10 @@ use crate::{
         netlink::sysctl,
     },
     problem::ProblemCode,
-    tables::state::{EgressFamilies, State},
+    tables::{
+        PublishedPorts,
+        state::{EgressFamilies, State},
+    },
     util::words::quoted,
 };
 
@@ -33,6 +37,8 @@ pub(super) struct Firewall {
     config: FirewallSection,
     egress_config: EgressSection,
     vxlan_port: u16,
+    /// `node.xdp_load_balancing`.
+    balances_in_xdp: bool,
     /// The rules of the last attempt to install the table. `None` before the first.
     applied: Option<Rules>,
     /// The nftables generation at which the table was last found to match `applied`.
@@ -50,6 +56,7 @@ impl Firewall {
             config: config.firewall,
             egress_config: config.egress.clone(),
             vxlan_port: reserved.vxlan,
+            balances_in_xdp: config.node.xdp_load_balancing,
             applied: None,
             verified_generation: None,
             standby: Standby::default(),
@@ -68,10 +75,14 @@ impl Firewall {
         self.applied.is_some()
     }
 
-    /// Keeps egress open if the previous agent left its table. The first sync would otherwise close it until `ensure`.
-    pub(super) fn restore(state: &mut State) {
+    /// Keeps egress and the ports of XDP open if the previous agent left its table. The first sync would otherwise close
+    /// them until `ensure`.
+    pub(super) fn restore(&self, state: &mut State, xdp_ports: &PublishedPorts) {
         if matches!(firewall::installed(), Ok(Some(_))) {
             state.set_egress_families(forwarding::enabled());
+            if self.balances_in_xdp {
+                state.set_xdp_ports(xdp_ports.clone());
+            }
         }
     }
 
@@ -88,8 +99,8 @@ impl Firewall {
                 .is_some_and(|verified| firewall::generation().ok() != Some(Some(verified)))
     }
 
-    /// Reserves the published ports and installs or repairs the table. Returns whether egress opened or closed, in
-    /// which case the caller must sync the datapath.
+    /// Reserves the published ports and installs or repairs the table. Returns whether egress or the ports of XDP
+    /// changed, in which case the caller must sync the datapath.
     #[must_use]
     pub(super) fn ensure(
         &mut self,
@@ -132,8 +143,14 @@ impl Firewall {
         let families = if is_installed { forwarding::enabled() } else { EgressFamilies::default() };
         let problem = if is_installed { forwarding::problem(families, state, &rules) } else { None };
         health.update(ProblemCode::NotForwarding, problem);
+        let translations = if is_installed && self.balances_in_xdp { &rules.translations[..] } else { &[] };
+        let xdp_ports = if translations.is_empty() {
+            PublishedPorts::new()
+        } else {
+            xdp::ports(translations, state, bindings)
+        };
         self.applied = Some(rules);
-        state.set_egress_families(families)
+        state.set_egress_families(families) | state.set_xdp_ports(xdp_ports)
     }
 
     /// Installs the table unless it already matches. Returns whether that repaired a change by another process.

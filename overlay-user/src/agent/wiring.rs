@@ -144,7 +144,7 @@ impl Agent {
         self.multicast.restore(&mut self.state, listeners.chain(self.reconciler.datapath.active_listeners()));
         self.release_unbound().await;
         self.remove_orphans().await;
-        Firewall::restore(&mut self.state);
+        self.firewall.restore(&mut self.state, &self.reconciler.installed().published);
         self.sync().await;
         self.endpoints.check_saved(&mut self.health);
         Ok(())

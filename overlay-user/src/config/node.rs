@@ -26,6 +26,8 @@ pub struct NodeSection {
     pub hooks: Hooks,
     /// The hook that decapsulates underlay packets.
     pub underlay_mode: UnderlayMode,
+    /// Whether XDP balances published ports, which then bypass the host's firewall.
+    pub xdp_load_balancing: bool,
     /// The device type for endpoints.
     pub endpoints: EndpointDevice,
 }
@@ -72,7 +74,15 @@ pub(super) fn read(
     let table = root.table("node")?;
     match &table {
         Some(node) => {
-            node.deny_unknown_keys(&["name", "underlay", "vtep", "hooks", "underlay_mode", "endpoints"])?;
+            node.deny_unknown_keys(&[
+                "name",
+                "underlay",
+                "vtep",
+                "hooks",
+                "underlay_mode",
+                "xdp_load_balancing",
+                "endpoints",
+            ])?;
         }
         None if downward.ip.is_some() => {}
         None => {
@@ -110,6 +120,7 @@ pub(super) fn read(
         (None, Some(vtep)) => Some(read_vteps(&vtep)?),
         (Some(_), None) => None,
     };
+    let underlay_mode = get("underlay_mode").map_or(Ok(UnderlayMode::Auto), |value| read_mode(&value))?;
     Ok(NodeSection {
         name,
         named_by_host: get("name").is_none(),
@@ -117,9 +128,19 @@ pub(super) fn read(
         vteps,
         vtep_is_detected: false,
         hooks: get("hooks").map_or(Ok(Hooks::Auto), |value| read_hooks(&value))?,
-        underlay_mode: get("underlay_mode").map_or(Ok(UnderlayMode::Auto), |value| read_mode(&value))?,
+        underlay_mode,
+        xdp_load_balancing: get("xdp_load_balancing")
+            .map_or(Ok(false), |value| read_balancing(&value, underlay_mode))?,
         endpoints: get("endpoints").map_or(Ok(EndpointDevice::Auto), |value| read_endpoints(&value))?,
     })
+}
+
+fn read_balancing(value: &Value<'_>, mode: UnderlayMode) -> Result<bool, DocumentError> {
+    let is_on = value.boolean()?;
+    if is_on && mode != UnderlayMode::Xdp {
+        return Err(value.error("XDP is not in use; set node.underlay_mode = \"xdp\", or remove this key"));
+    }
+    Ok(is_on)
 }
 
 fn read_endpoints(value: &Value<'_>) -> Result<EndpointDevice, DocumentError> {

@@ -252,6 +252,17 @@ fn valid_keys(before: &str, table: &str) -> BTreeSet<String> {
 }
 
 #[test]
+fn xdp_load_balancing_is_off_by_default_and_needs_xdp_mode() {
+    let node = |keys: &str| {
+        Config::parse(&format!("[node]\nunderlay = \"eth0\"\n{keys}"), "host").map(|config| config.node)
+    };
+    assert!(!node("underlay_mode = \"xdp\"").expect("valid").xdp_load_balancing);
+    assert!(node("underlay_mode = \"xdp\"\nxdp_load_balancing = true").expect("valid").xdp_load_balancing);
+    let refused = node("xdp_load_balancing = true").expect_err("in TC mode").to_string();
+    assert!(refused.contains("set node.underlay_mode = \"xdp\""), "{refused}");
+}
+
+#[test]
 fn firewall_admits_no_routed_clients_and_edits_iptables_only_under_kubernetes() {
     for (engine, forward_rules) in [("file", false), ("gossip", false), ("kubernetes", true)] {
         let text = format!("[node]\nunderlay = \"eth0\"\n[cluster]\nengine = \"{engine}\"\n");

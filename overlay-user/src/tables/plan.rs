@@ -11,7 +11,8 @@ use overlay_common::{MacAddr, Vni};
 
 use crate::{
     tables::{
-        FdbEntry, FdbTarget, Group, Hook, Ifindex, Listener, Net, NodeEntry, Port, Route, Tables, Vip, Vtep,
+        FdbEntry, FdbTarget, Group, Hook, Ifindex, Listener, Net, NodeEntry, Port, PublishedMatch,
+        PublishedTarget, Route, Tables, Vip, Vtep,
     },
     util::words::list,
 };
@@ -60,6 +61,10 @@ pub enum Op {
     SetPort(Ifindex, Port),
     /// Removes a port.
     DelPort(Ifindex),
+    /// Adds or changes a published port of XDP.
+    SetPublished(PublishedMatch, Option<PublishedTarget>),
+    /// Removes a published port of XDP.
+    DelPublished(PublishedMatch),
     /// Attaches a program.
     Attach(Hook),
     /// Detaches a program.
@@ -104,11 +109,13 @@ fn sets(desired: &Tables, installed: &Tables, ops: &mut Vec<Op>) {
     );
     let ports = changed(&desired.ports, &installed.ports);
     ops.extend(ports.map(|(ifindex, port)| Op::SetPort(*ifindex, port.clone())));
+    ops.extend(changed(&desired.published, &installed.published).map(|(at, to)| Op::SetPublished(*at, *to)));
     ops.extend(added(&desired.hooks, &installed.hooks).map(|hook| Op::Attach(*hook)));
 }
 
 fn removals(desired: &Tables, installed: &Tables, ops: &mut Vec<Op>) {
     ops.extend(added(&installed.hooks, &desired.hooks).map(|hook| Op::Detach(*hook)));
+    ops.extend(removed(&desired.published, &installed.published).map(|at| Op::DelPublished(*at)));
     ops.extend(removed(&desired.ports, &installed.ports).map(|ifindex| Op::DelPort(*ifindex)));
     let listeners = removed(&desired.listeners, &installed.listeners);
     ops.extend(listeners.map(|(vni, group, listener)| Op::DelListener(*vni, *group, *listener)));
@@ -156,6 +163,7 @@ impl Op {
             Self::SetRoute(..) | Self::DelRoute(..) => "routes",
             Self::SetListener(..) | Self::DelListener(..) => "groups",
             Self::SetPort(..) | Self::DelPort(_) => "ports",
+            Self::SetPublished(..) | Self::DelPublished(_) => "published",
             Self::Attach(_) | Self::Detach(_) => "link",
         }
     }
@@ -172,6 +180,7 @@ impl Op {
             | Self::DelRoute(..)
             | Self::DelListener(..)
             | Self::DelPort(_)
+            | Self::DelPublished(_)
             | Self::Detach(_) => true,
             Self::SetNode(_)
             | Self::SetNet(..)
@@ -183,6 +192,7 @@ impl Op {
             | Self::SetRoute(..)
             | Self::SetListener(..)
             | Self::SetPort(..)
+            | Self::SetPublished(..)
             | Self::Attach(_) => false,
         }
     }
@@ -204,6 +214,7 @@ impl Op {
                 tables.listeners.contains_key(&(*vni, *group, *listener))
             }
             Self::SetPort(ifindex, _) | Self::DelPort(ifindex) => tables.ports.contains_key(ifindex),
+            Self::SetPublished(at, _) | Self::DelPublished(at) => tables.published.contains_key(at),
             Self::Attach(hook) | Self::Detach(hook) => tables.hooks.contains(hook),
         }
     }
@@ -232,6 +243,8 @@ impl Op {
             Self::DelListener(vni, group, listener) => _ = tables.listeners.remove(&(vni, group, listener)),
             Self::SetPort(ifindex, port) => drop(tables.ports.insert(ifindex, port)),
             Self::DelPort(ifindex) => drop(tables.ports.remove(&ifindex)),
+            Self::SetPublished(at, to) => _ = tables.published.insert(at, to),
+            Self::DelPublished(at) => _ = tables.published.remove(&at),
             Self::Attach(hook) => _ = tables.hooks.insert(hook),
             Self::Detach(hook) => _ = tables.hooks.remove(&hook),
         }
@@ -260,6 +273,7 @@ impl fmt::Display for Op {
                 write!(f, "VNI {vni} {group} {listener}")
             }
             Self::SetPort(ifindex, _) | Self::DelPort(ifindex) => write!(f, "device #{ifindex}"),
+            Self::SetPublished(at, _) | Self::DelPublished(at) => at.fmt(f),
             Self::Attach(hook) | Self::Detach(hook) => {
                 write!(f, "{} at device #{}", hook.program.name(), hook.ifindex)
             }

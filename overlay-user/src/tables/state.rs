@@ -12,7 +12,7 @@ use overlay_common::vxlan;
 use crate::{
     cluster::{Cluster, Endpoint, EndpointId, Network, Node, SourceError, Vteps},
     tables::{
-        Ifindex,
+        Ifindex, PublishedPorts,
         event::{Event, PortPeer, Underlay},
     },
     wireguard::{NodeKey, Round},
@@ -26,6 +26,7 @@ mod incremental;
 mod listeners;
 mod pod_cidrs;
 mod problems;
+mod published;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -79,6 +80,8 @@ pub struct State {
     revision: Revision,
     /// `firewall.routed_clients`.
     admits_routed_clients: bool,
+    /// The ports that XDP balances.
+    xdp_ports: PublishedPorts,
     source_error: Option<SourceError>,
     /// This node's keys, the active one first.
     keys: Vec<NodeKey>,
@@ -113,6 +116,7 @@ impl State {
             direct: direct::DirectNetworks::default(),
             revision: Revision::default(),
             admits_routed_clients: false,
+            xdp_ports: PublishedPorts::new(),
             source_error: None,
             keys: Vec::new(),
             egress_families: EgressFamilies::default(),

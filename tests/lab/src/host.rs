@@ -26,6 +26,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The variable that overrides the agents' endpoint device type (`node.endpoints`).
 const ENDPOINTS: &str = "OVERLAY_TEST_ENDPOINTS";
+/// The key of `[node]` that is valid only in XDP mode.
+const BALANCING: &str = "xdp_load_balancing";
 /// The polling interval.
 const POLL: Duration = Duration::from_millis(20);
 /// Timeout for one request to the agent.
@@ -119,15 +121,32 @@ impl Host {
             self.name,
             endpoints.unwrap_or_default()
         );
-        fs::write(self.config(), text).with_context(|| format!("cannot write {}", self.config().display()))
+        fs::write(self.config(), text)
+            .with_context(|| format!("cannot write {}", self.config().display()))?;
+        if crate::underlay::is_xdp_lab() { self.set_xdp(true) } else { Ok(()) }
+    }
+
+    /// Selects XDP mode with or without `node.xdp_load_balancing`, for the agent's next start. The balancer needs
+    /// `Underlay::prepare_for_xdp`.
+    pub fn set_xdp(&self, balances: bool) -> Result<()> {
+        self.set_node("underlay_mode", "xdp")?;
+        self.set_node_line(BALANCING, &format!("{BALANCING} = {balances}\n"))
     }
 
     /// Sets a key of `[node]` in overlay.toml, for the agent's next start.
     pub fn set_node(&self, key: &str, value: &str) -> Result<()> {
+        if key == "underlay_mode" {
+            self.set_node_line(BALANCING, "")?;
+        }
+        self.set_node_line(key, &format!("{key} = {value:?}\n"))
+    }
+
+    /// Replaces the line of a key of `[node]`.
+    fn set_node_line(&self, key: &str, new: &str) -> Result<()> {
         let text = fs::read_to_string(self.config())?;
         let others = text.lines().filter(|line| line.split_once(" =").is_none_or(|(name, _)| name != key));
         let set = |line: &str| {
-            if line == "[node]" { format!("[node]\n{key} = {value:?}\n") } else { format!("{line}\n") }
+            if line == "[node]" { format!("[node]\n{new}") } else { format!("{line}\n") }
         };
         fs::write(self.config(), others.map(set).collect::<String>())
             .with_context(|| format!("cannot write {}", self.config().display()))

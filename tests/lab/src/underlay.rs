@@ -16,6 +16,11 @@ pub fn add_address(netns: &Netns, ifname: &str, address: IpAddr, length: u8) -> 
     netns.ip(&format!("address add {address}/{length} dev {ifname}{dad}")).map(drop)
 }
 
+/// Whether every agent runs in XDP mode and balances there.
+pub(crate) fn is_xdp_lab() -> bool {
+    std::env::var("OVERLAY_TEST_UNDERLAY_MODE").is_ok_and(|mode| mode == "xdp")
+}
+
 /// The bridge that connects the hosts of a lab.
 #[derive(Debug)]
 pub struct Underlay {
@@ -63,6 +68,12 @@ impl Underlay {
         Ok(())
     }
 
+    /// Makes a port's veth pair behave like a NIC for XDP. `XDP_TX` needs NAPI at the peer, which GRO turns on
+    /// (`veth_xdp_xmit`), and a frame from a wire has a complete checksum.
+    pub fn prepare_for_xdp(&self, port: &str) -> Result<()> {
+        self.netns.run(&["ethtool", "-K", port, "gro", "on", "tx", "off"]).map(drop)
+    }
+
     /// Creates a veth pair: `ifname` in `netns` and `port` in the underlay's namespace.
     fn create_veth(&self, netns: &Netns, ifname: &str, port: &str) -> Result<()> {
         let mtu = self.mtu.to_string();
@@ -82,6 +93,9 @@ impl Underlay {
             *cable.lock().unwrap_or_else(PoisonError::into_inner) = Some(port.to_owned());
         } else {
             self.netns.ip(&format!("link set {port} master {} up", Self::BRIDGE))?;
+            if is_xdp_lab() {
+                self.prepare_for_xdp(port)?;
+            }
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ mod nat;
 mod plaintext;
 mod secrets;
 mod wire;
+mod xdp;
 
 /// These checks share one lab, because agents take half a minute to start under emulation.
 #[test]
@@ -22,4 +23,5 @@ fn two_hosts_share_an_encrypted_network_and_a_plain_one() {
     plaintext::mtu_sized_packets_pass(&lab);
     secrets::private_key_is_not_exposed(&lab);
     faults::survives_crashes_and_device_deletion(&mut lab);
+    xdp::decapsulates_only_the_unencrypted_network(&mut lab);
 }

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, env, time::Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_lab::{figure, full, kubernetes::kube_proxy, map_parallel};
+use overlay_tests::support::forwarded;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::{
@@ -18,7 +19,7 @@ use self::{
     compare::compare,
     intended::INTENDED,
     observe::{Observation, observe},
-    site::{Setup, Site},
+    site::{Setup, Site, XDP_NODE},
 };
 
 const NAME: &str = "differential::services_behave_as_with_kube_proxy";
@@ -65,6 +66,9 @@ fn services_behave_as_with_kube_proxy() -> Result<()> {
             "{unexplained} unexplained differences; resume with `cargo xtask test kube-proxy --seed {seed}`"
         );
     }
+    let by_xdp = forwarded(&sites[1].cluster.lab.hosts[XDP_NODE], "xdp_tx");
+    figure(NAME, "packets balanced by XDP", by_xdp);
+    ensure!(by_xdp > 0, "no probe was balanced by XDP");
     for row in INTENDED.iter().filter(|_| full()) {
         ensure!(explained.contains_key(row.case), "no probe showed the intended difference {:?}", row.case);
     }

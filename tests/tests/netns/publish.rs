@@ -3,6 +3,7 @@
 mod failover;
 mod refused;
 pub(crate) mod site;
+mod xdp;
 
 use std::{
     collections::BTreeSet,

@@ -15,9 +15,10 @@ use overlay_tests::{
 };
 use overlay_user::kernel::datapath::bpf::OBJECT;
 
-const MAPS: [&str; 21] = [
+const MAPS: [&str; 22] = [
     "CONFIG",
     "PORTS",
+    "PUBLISHED",
     "FDB",
     "FDB_V4",
     "MULTIPATH",

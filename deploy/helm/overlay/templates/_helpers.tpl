@@ -15,6 +15,13 @@ engine = "kubernetes"
 {{ $key }} = {{ toJson $value }}
 {{- end }}
 {{- end }}
+{{- with .Values.node }}
+
+[node]
+{{- range $key, $value := . }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
 {{- with .Values.firewall }}
 
 [firewall]

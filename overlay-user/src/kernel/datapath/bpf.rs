@@ -29,6 +29,7 @@ mod multicast;
 mod netkit;
 mod nets;
 mod pins;
+mod published;
 mod read;
 mod routes;
 mod services;

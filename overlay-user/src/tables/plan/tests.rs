@@ -243,6 +243,7 @@ proptest! {
                 Op::DelFdb(vni, mac) => prop_assert!(!desired.fdb.contains_key(&(vni, mac))),
                 Op::DelNeigh(vni, ip) => prop_assert!(!desired.neigh.contains_key(&(vni, ip))),
                 Op::DelVip(vni, ip) => prop_assert!(!desired.vips.contains_key(&(vni, ip))),
+                Op::DelPublished(at) => prop_assert!(!desired.published.contains_key(&at)),
                 Op::DelRoute(vni, subnet) => prop_assert!(!desired.routes.contains_key(&(vni, subnet))),
                 Op::DelPort(ifindex) => prop_assert!(!desired.ports.contains_key(&ifindex)),
                 Op::Detach(hook) => prop_assert!(!desired.hooks.contains(&hook)),
@@ -253,7 +254,8 @@ proptest! {
                     prop_assert!(!desired.listeners.contains_key(&(vni, group, listener)));
                 }
                 Op::SetListener(..) | Op::SetNode(_) | Op::SetNet(..) | Op::SetVtep(..) | Op::AddMember(..) | Op::SetNeigh(..)
-                | Op::SetFdb(..) | Op::SetVip(..) | Op::SetRoute(..) | Op::SetPort(..) | Op::Attach(_) => {}
+                | Op::SetFdb(..) | Op::SetVip(..) | Op::SetRoute(..) | Op::SetPort(..) | Op::SetPublished(..)
+                | Op::Attach(_) => {}
             }
         }
     }

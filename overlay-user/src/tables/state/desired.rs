@@ -44,6 +44,7 @@ impl State {
         }
         self.add_routes(&mut tables, cluster);
         self.add_ingress_routes(&mut tables, cluster);
+        self.add_xdp_ports(&mut tables, underlay);
         self.add_listeners(&mut tables, cluster, underlay, |_| true);
         Some(tables)
     }

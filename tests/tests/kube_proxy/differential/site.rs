@@ -18,6 +18,9 @@ pub(super) const WILDCARD_PORT: u16 = 8080;
 /// The node through which the host `outside` routes the Service CIDRs.
 pub(super) const ROUTER: usize = 0;
 
+/// The node that balances in XDP in `Setup::Alone`.
+pub(super) const XDP_NODE: usize = 1;
+
 /// The kernel verifies one BPF program at a time, so the agents of all clusters together would exceed their start timeout.
 static AGENT_START: Mutex<()> = Mutex::new(());
 
@@ -119,6 +122,11 @@ impl Site {
         cluster.configure(&format!("[connections.timeouts]\nudp = {udp_timeout}"))?;
         if setup == Setup::Routed {
             cluster.configure("[firewall]\nrouted_clients = true")?;
+        }
+        if setup == Setup::Alone {
+            // The other nodes use netfilter, so one cluster compares both paths.
+            cluster.lab.underlay.prepare_for_xdp(&cluster.lab.hosts[XDP_NODE].name)?;
+            cluster.lab.hosts[XDP_NODE].set_xdp(true)?;
         }
         mode.map_or(Ok(()), |mode| cluster.start_kube_proxy(kube_proxy, mode))?;
         if network == PodNetwork::Overlay {

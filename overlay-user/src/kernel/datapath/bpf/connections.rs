@@ -122,7 +122,8 @@ impl TableMaps {
     fn delete(&mut self, store: Store, key: &ConnectionKey, entry: &map::Connection) -> bool {
         let (map, twin) = (self.entries(store), twin_key(key, entry));
         // The twin goes first: a leftover original still expires.
-        if !entry.has(map::Connection::RESERVATION) && map.get(&twin, 0).is_ok_and(|twin| twin.id == entry.id)
+        if !entry.has(map::Connection::RESERVATION | map::Connection::ALIAS)
+            && map.get(&twin, 0).is_ok_and(|twin| twin.id == entry.id)
         {
             let _deleted_meanwhile = map.remove(&twin);
         }
@@ -134,6 +135,11 @@ fn twin_key(key: &ConnectionKey, entry: &map::Connection) -> ConnectionKey {
     let mut twin = *key;
     twin.set_twin(key, entry);
     twin
+}
+
+/// The interface index of the port that an entry belongs to.
+const fn port_of(key: &ConnectionKey, entry: &map::Connection) -> u32 {
+    if key.ifindex == ConnectionKey::NO_PORT { entry.host_port } else { key.ifindex }
 }
 
 impl ConnectionTable {
@@ -176,7 +182,11 @@ impl ConnectionTable {
 
     /// Turns off the lookups for a deleted port. No other port may have its slot.
     pub(super) fn untrack(&self, port: Ifindex) -> Result<(), DatapathError> {
-        self.maps().ports.set(PortTracking::slot(port.0), PortTracking::NONE, 0).map_err(on_map("CT_PORTS"))
+        let slot = PortTracking::slot(port.0);
+        if slot == PortTracking::slot(ConnectionKey::NO_PORT) {
+            return Ok(());
+        }
+        self.maps().ports.set(slot, PortTracking::NONE, 0).map_err(on_map("CT_PORTS"))
     }
 
     /// The fill of the table. This takes two system calls, whatever its size.
@@ -207,7 +217,7 @@ impl ConnectionTable {
             while let Some(batch) = self.next_batch(store, &mut cursor)? {
                 let now = now();
                 for (key, entry) in batch {
-                    if entry.has(map::Connection::REPLY | map::Connection::RESERVATION)
+                    if entry.has(map::Connection::REPLY | map::Connection::RESERVATION | map::Connection::ALIAS)
                         || entry.is_expired(key.protocol, &timeouts, now)
                         // An assured connection leaves a copy in the LRU map.
                         || store != Store::Assured && self.maps().assured.get(&key, 0).is_ok()
@@ -238,10 +248,16 @@ fn decode(key: &ConnectionKey, entry: &map::Connection, timeouts: &Timeouts, now
     let duration = |seconds: Seconds| Duration::from_secs(seconds.0.into());
     let (progress, is_external) = (entry.progress, entry.has(map::Connection::EXTERNAL));
     let (idle, timeout) = (progress.idle(now), progress.timeout(key.protocol, is_external, timeouts));
+    // A connection looks the same whether netfilter or XDP has translated its published port.
+    let destination = if entry.has(map::Connection::BYPASS) {
+        at(entry.vip, entry.vip_port)
+    } else {
+        at(key.dst, key.dst_port)
+    };
     Connection {
-        port: Ifindex(key.ifindex),
+        port: Ifindex(port_of(key, entry)),
         protocol: key.protocol,
-        original: [at(key.src, key.src_port), at(key.dst, key.dst_port)],
+        original: [at(key.src, key.src_port), destination],
         translated: [at(entry.src, entry.src_port), at(entry.dst, entry.dst_port)],
         kind: if entry.has(map::Connection::SERVICE) {
             Kind::Service

@@ -105,7 +105,14 @@ pub(super) const LAYOUTS: &[Layout] = &[
     Layout("NEIGH", MapType::Hash, size_of::<NeighKey>(), size_of::<Neigh>(), grows(4096, MAX_ENDPOINTS)),
     Layout("NETS", MapType::Hash, 4, size_of::<map::Net>(), grows(256, MAX_NETS)),
     Layout("PORTS", MapType::Hash, 4, size_of::<map::Port>(), Fixed(MAX_PORTS)),
-    // The key starts with the prefix length.
+    // The key of a trie starts with the prefix length.
+    Layout(
+        "PUBLISHED",
+        MapType::LpmTrie,
+        4 + size_of::<map::PublishedKey>(),
+        size_of::<map::Published>(),
+        Fixed(map::MAX_PUBLISHED),
+    ),
     Layout("ROUTES", MapType::LpmTrie, 4 + size_of::<RouteKey>(), size_of::<map::Route>(), Fixed(MAX_ROUTES)),
     Layout("SERVING", MapType::Hash, size_of::<ServingKey>(), size_of::<Serving>(), grows(4096, MAX_SERVING)),
     Layout("VIPS", MapType::Hash, size_of::<VipKey>(), size_of::<map::Vip>(), grows(1024, MAX_VIPS)),
@@ -136,7 +143,7 @@ impl Layout {
             "VIPS" => abi >= 8,
             "ROUTES" => abi >= 9,
             "MULTIPATH" => abi >= 14,
-            "DIRECT_PATHS" => abi >= 15,
+            "DIRECT_PATHS" | "PUBLISHED" => abi >= 15,
             "CONFIG" | "COUNTERS" | "DROPS" | "FDB" | "MEMBERS" | "NEIGH" | "NETS" | "PORTS" | "VTEPS" => {
                 true
             }

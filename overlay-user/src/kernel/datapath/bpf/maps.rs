@@ -25,6 +25,7 @@ use super::{
     direct::DirectPaths,
     errors::{full_or_failed, on_map, refused},
     multicast::Groups,
+    published::PublishedMap,
     routes::Routes,
     services::Services,
     slices::Slices,
@@ -54,6 +55,7 @@ pub(super) struct Maps {
     pub(super) services: Services,
     pub(super) connections: ConnectionTable,
     pub(super) routes: Routes,
+    pub(super) published: PublishedMap,
     pub(super) groups: Groups,
     pub(super) capacities: Capacities,
     pub(super) direct_paths: DirectPaths,
@@ -88,6 +90,7 @@ impl Maps {
             counters: open(dir, "COUNTERS", Map::PerCpuArray)?,
             services: Services::open(dir)?,
             connections: ConnectionTable::open(dir)?,
+            published: open(dir, "PUBLISHED", Map::LpmTrie)?,
             routes: open(dir, "ROUTES", Map::LpmTrie)?,
             groups: Groups::new(open(dir, "MCAST_GROUPS", Map::HashMap)?),
             capacities: Capacities::read(dir)?,
@@ -176,6 +179,8 @@ impl Maps {
                 self.set_listener(*vni, *group, *listener, *encrypted)
             }
             Op::DelListener(vni, group, listener) => self.delete_listener(*vni, *group, *listener),
+            Op::SetPublished(at, to) => self.set_published(at, *to),
+            Op::DelPublished(at) => self.delete_published(at),
             Op::Attach(_) | Op::Detach(_) => Ok(()),
         }
     }

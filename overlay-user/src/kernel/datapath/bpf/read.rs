@@ -40,6 +40,7 @@ pub(super) enum Unreadable {
     Serving(ServingKey),
     Route { prefix: u32, key: RouteKey },
     Listener(GroupKey),
+    Published { prefix: u32, key: map::PublishedKey },
 }
 
 impl Maps {
@@ -107,6 +108,7 @@ impl Maps {
                 unreadable.push(Unreadable::Vtep(index));
             }
         }
+        tables.published = self.read_published(unreadable)?;
         tables.routes = self.read_routes(unreadable)?;
         tables.listeners = self.read_listeners(unreadable)?;
         for (ifindex, port) in entries(&self.ports, "PORTS")? {
@@ -187,6 +189,7 @@ impl Maps {
                     self.services.remove_stray(entry, &mut strays)?
                 }
                 Unreadable::Route { prefix, key } => self.remove_route(&Key::new(prefix, key))?,
+                Unreadable::Published { prefix, key } => self.remove_published(prefix, key)?,
                 Unreadable::Listener(key) => self.remove_listener(key)?,
             };
             removed.extend(found);

@@ -55,6 +55,8 @@ impl Bpf {
             | Op::DelVtep(_)
             | Op::SetVip(..)
             | Op::DelVip(..)
+            | Op::SetPublished(..)
+            | Op::DelPublished(_)
             | Op::Attach(_)
             | Op::Detach(_) => (None, None),
         };

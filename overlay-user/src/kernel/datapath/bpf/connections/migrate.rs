@@ -92,7 +92,7 @@ fn read(dir: &Path, contents: &mut Contents) -> Result<(), DatapathError> {
         let (Some(map), is_assured) = (map, store == Store::Assured) else { continue };
         for (key, original) in entries(map, store.name())? {
             let is_copy = || !is_assured && assured.as_ref().is_some_and(|map| map.get(&key, 0).is_ok());
-            if !original.has(Connection::REPLY | Connection::RESERVATION) && !is_copy() {
+            if !original.has(Connection::REPLY | Connection::RESERVATION | Connection::ALIAS) && !is_copy() {
                 let reply =
                     map.get(&twin_key(&key, &original), 0).ok().filter(|reply| reply.id == original.id);
                 contents.connections.extend(reply.map(|reply| Tracked { key, original, reply, is_assured }));
@@ -122,12 +122,13 @@ impl TableMaps {
         {
             return Ok(());
         }
-        let slot = PortTracking::slot(key.ifindex);
-        let mut flags = self.ports.get(&slot, 0).map_err(on_map("CT_PORTS"))?;
-        let before = flags;
-        flags.add(&original);
-        if flags != before {
-            self.ports.set(slot, flags, 0).map_err(on_map("CT_PORTS"))?;
+        for slot in [key.ifindex, twin.ifindex].map(PortTracking::slot) {
+            let mut flags = self.ports.get(&slot, 0).map_err(on_map("CT_PORTS"))?;
+            let before = flags;
+            flags.add(&original);
+            if flags != before {
+                self.ports.set(slot, flags, 0).map_err(on_map("CT_PORTS"))?;
+            }
         }
         if is_assured && self.assured.insert(key, original, NOEXIST).is_ok() {
             if self.assured.insert(twin, reply, NOEXIST).is_ok() {

@@ -17,12 +17,15 @@ use aya::{
 };
 use overlay_common::{
     conntrack::{FRAGMENT_TIMEOUT, Timeouts},
-    map::{Connection, ConnectionKey, ConntrackUsage, Port},
+    map::{Connection, ConnectionKey, ConntrackUsage, Port, PortTracking},
 };
 
 use super::{
-    super::{batch::Cursor, errors::refused},
-    ConnectionTable, Store, TableMaps, now, twin_key,
+    super::{
+        batch::Cursor,
+        errors::{on_map, refused},
+    },
+    ConnectionTable, Store, TableMaps, now, port_of, twin_key,
 };
 use crate::kernel::datapath::DatapathError;
 
@@ -69,6 +72,8 @@ struct Pass<'a> {
     existing: BTreeSet<u32>,
     /// The assured connections that stay, by class.
     kept: [u64; 2],
+    /// Whether a connection that XDP opened is alive.
+    has_bypass: bool,
 }
 
 impl ConnectionTable {
@@ -78,7 +83,7 @@ impl ConnectionTable {
             let maps = self.maps();
             (maps.config()?.timeouts, maps.usage()?)
         };
-        let mut pass = Pass { timeouts, ports, existing: BTreeSet::new(), kept: [0; 2] };
+        let mut pass = Pass { timeouts, ports, existing: BTreeSet::new(), kept: [0; 2], has_bypass: false };
         for store in Store::ALL {
             let mut cursor = Cursor::default();
             while let Some(batch) = self.next_batch(store, &mut cursor)? {
@@ -89,6 +94,9 @@ impl ConnectionTable {
             if store == Store::Assured {
                 self.maps().correct_count(&before, pass.kept)?;
             }
+        }
+        if !pass.has_bypass {
+            self.maps().clear_bypass()?;
         }
         self.expire("AFFINITY", |maps| &mut maps.affinity, |entry| now().since(entry.used) > entry.timeout)?;
         self.expire(
@@ -129,7 +137,9 @@ impl Pass<'_> {
         entry: &Connection,
     ) -> Result<(), DatapathError> {
         let is_reply = entry.has(Connection::REPLY);
-        let has_port = self.has_port(key.ifindex);
+        let has_port = self.has_port(port_of(key, entry));
+        self.has_bypass |=
+            key.ifindex == ConnectionKey::NO_PORT && !entry.is_expired(key.protocol, &self.timeouts, now());
         // A lookup and a deletion are not atomic, and a new connection may reuse the tuple of a closed one in between. An
         // LRU map evicts its expired entries itself.
         let is_expired = store == Store::Assured && entry.is_expired(key.protocol, &self.timeouts, now());
@@ -162,6 +172,18 @@ impl Pass<'_> {
 }
 
 impl TableMaps {
+    /// Stops `from_underlay` from looking for connections that XDP opened. If the pass has missed a new one, XDP sets the
+    /// flag again at its next packet.
+    fn clear_bypass(&mut self) -> Result<(), DatapathError> {
+        let slot = PortTracking::slot(ConnectionKey::NO_PORT);
+        let mut flags = self.ports.get(&slot, 0).map_err(on_map("CT_PORTS"))?;
+        if flags.has_bypass == 0 {
+            return Ok(());
+        }
+        flags.has_bypass = 0;
+        self.ports.set(slot, flags, 0).map_err(on_map("CT_PORTS"))
+    }
+
     /// Corrects the number of assured connections after a pass, in case another process has deleted entries or an agent
     /// was killed before it had counted its own deletions.
     fn correct_count(&mut self, before: &ConntrackUsage, kept: [u64; 2]) -> Result<(), DatapathError> {
