@@ -248,6 +248,13 @@ impl Runner<'_> {
             ok_or_count(filters.check(Path::new(command.get_program())), tier.name(), count);
             count.add(command::run(command.args(filters.arguments()), &prefix, &mut figures)?);
         }
+        for ((variable, value), filters) in self.options.selection().reruns(tier) {
+            println!("{prefix}with {variable}={value}");
+            for mut command in self.commands(tier, concurrent)? {
+                command.env(variable, value).args(filters.arguments());
+                count.add(command::run(&mut command, &prefix, &mut Figures::default())?);
+            }
+        }
         for line in figures.lines() {
             println!("{line}");
         }

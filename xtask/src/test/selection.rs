@@ -25,6 +25,14 @@ const SLOW_PROG: [&str; 2] =
 /// The docker modules that CI runs.
 const CI_DOCKER: [&str; 6] =
     ["differential::", "machine::", "plugin::", "restart::", "services::", "three_commands::"];
+/// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
+const SWITCHES: [(&str, &str); 2] = [("OVERLAY_TEST_UNDERLAY_MODE", "xdp"), ("OVERLAY_TEST_ROUTING", "auto")];
+/// A sample of isolation, anti-spoofing and published ports.
+const SWITCHED_NETNS: [&str; 3] = [
+    "connectivity::every_member_reaches_every_other",
+    "publish::only_published_ports_are_reachable",
+    "spoofing::spoofed_packets_are_dropped",
+];
 /// The number of clusters that CI simulates.
 pub(super) const CI_SEEDS: u64 = 100;
 
@@ -69,6 +77,12 @@ impl Selection {
             (Self::Rest, Tier::Docker) => Filters::only(&CI_DOCKER),
             _ => Filters::default(),
         }
+    }
+
+    /// The further runs of a tier: a variable with its value, and the tests.
+    pub(super) fn reruns(self, tier: Tier) -> Vec<((&'static str, &'static str), Filters)> {
+        let switches = SWITCHES.into_iter().filter(|_| tier == Tier::Netns && self != Self::Quick);
+        switches.map(|switch| (switch, Filters::only(&SWITCHED_NETNS))).collect()
     }
 
     /// Whether the tier `unit` runs its test binaries.
@@ -119,6 +133,9 @@ mod tests {
         for tier in Tier::CI {
             for selection in [Selection::Quick, Selection::Rest] {
                 selection.filters(tier).all().for_each(|filter| sources::assert_defined(tier.name(), filter));
+            }
+            for (_, filters) in Selection::Rest.reruns(tier) {
+                filters.all().for_each(|filter| sources::assert_defined(tier.name(), filter));
             }
             tier.exclusive_tests().iter().for_each(|test| sources::assert_defined(tier.name(), test));
         }
