@@ -66,6 +66,8 @@ pub struct State {
     naming: Naming,
     udp_port: u16,
     cluster: Option<Cluster>,
+    /// `Cluster::underlay_destinations`, which visits every node and decides the MTU of every network.
+    destinations: Vec<IpAddr>,
     /// Endpoint counts of the whole cluster.
     counts: Counts,
     /// Counts of only the endpoints with `allowed_ips`, whose addresses the tables may not know.
@@ -108,6 +110,7 @@ impl State {
             naming: Naming::Declared,
             udp_port,
             cluster: None,
+            destinations: Vec::new(),
             counts: Counts::new(),
             allowed_ip_counts: Counts::new(),
             with_services: BTreeSet::new(),
@@ -143,6 +146,7 @@ impl State {
         self.revision.0 += 1;
         match event {
             Event::Cluster(cluster) => {
+                self.destinations = cluster.underlay_destinations();
                 self.cluster = Some(cluster);
                 self.resolve_node_name();
                 self.update_service_networks();
@@ -326,8 +330,15 @@ impl State {
     fn min_over_families(&self, inner: impl Fn(IpAddr, u16) -> u16) -> Option<u16> {
         let underlay = self.underlay()?;
         let inner = |vtep| inner(vtep, underlay.mtu);
-        let families = self.cluster()?.underlay_destinations();
-        Some(families.into_iter().map(inner).min().unwrap_or_else(|| inner(underlay.vteps.first())))
+        self.cluster()?;
+        Some(
+            self.destinations
+                .iter()
+                .copied()
+                .map(inner)
+                .min()
+                .unwrap_or_else(|| inner(underlay.vteps.first())),
+        )
     }
 
     /// The VTEPs that a node with these addresses sends to.
