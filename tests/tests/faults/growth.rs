@@ -84,18 +84,21 @@ fn flows(lab: &Lab) -> u64 {
     backends.map(|backend| backend["flows"].as_u64().expect("a number")).sum()
 }
 
-/// Grows the cluster to this many endpoints, and attaches another container meanwhile.
+/// Grows the cluster to this many endpoints, and attaches another container: during the first growth, and after the
+/// others, which can keep a debug build busy for longer than the command waits.
 fn grow_to(lab: &mut Lab, endpoints: u32, number: u8) {
     let (name, networks) = (format!("late{number}"), endpoints.div_ceil(crowd::PER_NETWORK));
     let before: Vec<usize> = lab.hosts.iter().map(growths).collect();
     lab.declare_container(0, BLUE, &name, &addresses(number)).expect("declared");
     lab.write_cluster_text(&crowd::with_endpoints(lab, networks)).expect("written");
-    let host = &lab.hosts[0];
+    let (host, total) = (&lab.hosts[0], networks * crowd::PER_NETWORK + lab.cluster.endpoints.len() as u32);
+    if before[0] > 0 {
+        wait_installed(lab, "endpoints", total);
+    }
     wait_for("the growth starts", TIMEOUT, || {
         host.pin_dir.join("next").exists() || growths(host) > before[0]
     });
     lab.bind(container(lab, &name)).expect("bound");
-    let total = networks * crowd::PER_NETWORK + lab.cluster.endpoints.len() as u32;
     wait_installed(lab, "endpoints", total);
     for (host, before) in lab.hosts.iter().zip(before) {
         assert_eq!(growths(host), before + 1, "{}: one growth suffices", host.name);
@@ -126,6 +129,8 @@ fn growing_maps_lose_no_packet_connection_or_count() {
         connections.assert_alive("after a growth");
         connections.open_another(&lab);
     }
+    lab.write_cluster().expect("written");
+    wait_installed(&lab, "networks", 2);
     for (map, initial) in GROWN.into_iter().zip(initial) {
         assert!(capacity(&lab.hosts[0], map) > initial, "control: {map} has grown");
     }
