@@ -5,6 +5,7 @@ use std::{fs::File, os::unix::process::ExitStatusExt as _};
 use overlay_common::map::MAX_VIPS;
 use overlay_lab::{Host, Lab, Load, output_within, run};
 use overlay_tests::support::{assert_connected, container, wait_for};
+use serde_json::Value;
 
 use super::{TIMEOUT, assert_no_leftovers, capacity, crowd, growths, lab, wait_installed};
 use crate::{
@@ -30,15 +31,18 @@ fn overfill(lab: &Lab) -> u32 {
     before
 }
 
-/// Waits until `status` reports a problem of the datapath with all these words.
-fn wait_for_problem(host: &Host, words: &[&str]) {
+/// Waits until `status` reports a problem of the datapath with all these words, and returns that status.
+fn wait_for_problem(host: &Host, words: &[&str]) -> Value {
+    let mut status = Value::Null;
     wait_for(&format!("a problem with {words:?}"), TIMEOUT, || {
-        let status = host.status().expect("status");
-        status["problems"].as_array().expect("a list").iter().any(|problem| {
+        // On a busy machine a growth can take longer than the command waits.
+        status = host.status().unwrap_or_default();
+        status["problems"].as_array().into_iter().flatten().any(|problem| {
             let message = problem["message"].as_str().expect("text");
             problem["code"] == "datapath" && words.iter().all(|word| message.contains(word))
         })
     });
+    status
 }
 
 fn finish(lab: &Lab, load: Load, fault: &str, times: usize) {
@@ -91,9 +95,9 @@ fn a_growth_that_fails_at_the_last_link_is_undone() {
     let host = &lab.hosts[0];
     let mut agent = Agent::spawn(host, "export OVERLAY_FAIL_AT=growth-last-swap");
     agent.wait(host, TIMEOUT).expect("it runs");
-    let (programs, before) = (host_programs(host), overfill(&lab));
-    wait_for_problem(host, &["NETS is full and could not grow", "injected failure"]);
-    assert_eq!((host_programs(host), capacity(host, "NETS")), (programs, before));
+    let (programs, before) = (host.status().expect("status")["programs"].take(), overfill(&lab));
+    let status = wait_for_problem(host, &["NETS is full and could not grow", "injected failure"]);
+    assert_eq!((&status["programs"], capacity(host, "NETS")), (&programs, before));
     drop(agent);
     // Another ABI gets new maps, which grow while they are staged.
     let current = lab.hosts[1].overlay.clone();
@@ -114,7 +118,7 @@ fn a_failed_growth_is_retried_and_a_limit_is_reported() {
     let lock = File::open(host.pin_dir.join("links")).expect("opened");
     lock.lock().expect("locked");
     let before = overfill(&lab);
-    wait_for_problem(host, &["NETS is full and could not grow"]);
+    wait_for_problem(host, &["NETS is full and could not grow", "overlay upgrade"]);
     assert_eq!(capacity(host, "NETS"), before);
     drop(lock);
     wait_installed(&lab, "networks", before + 2);

@@ -51,12 +51,18 @@ impl Pins {
     /// Takes the lock for swapping programs while a running agent holds the directory lock.
     pub(super) fn lock_for_swap(root: &Path) -> Result<Self, DatapathError> {
         Self::create_root(root)?;
-        Ok(Self { root: root.into(), _lock: lock_links(root)? })
+        let links = root.join("links");
+        match lock(&links)? {
+            Some(lock) => Ok(Self { root: root.into(), _lock: lock }),
+            None => Err(DatapathError::Locked { dir: links.clone(), pid: dir_lock::holder(&links) }),
+        }
     }
 
     /// Keeps other processes from swapping programs until the result is dropped.
     pub(super) fn exclude_swaps(&self) -> Result<OwnedFd, DatapathError> {
-        lock_links(&self.root)
+        let held =
+            || failed("lock the links")(io::Error::other("`overlay upgrade` is swapping the programs"));
+        lock(&self.links())?.ok_or_else(held)
     }
 
     fn create_root(root: &Path) -> Result<(), DatapathError> {
@@ -179,11 +185,6 @@ pub fn uninstall(root: &Path) -> Result<(), DatapathError> {
     };
     drop(pins);
     result.map_err(removed)
-}
-
-fn lock_links(root: &Path) -> Result<OwnedFd, DatapathError> {
-    let dir = root.join("links");
-    lock(&dir)?.ok_or_else(|| DatapathError::Locked { pid: dir_lock::holder(&dir), dir })
 }
 
 fn lock(dir: &Path) -> Result<Option<OwnedFd>, DatapathError> {
