@@ -175,8 +175,8 @@ impl Probes {
                         self.0.changed.notify_one();
                     }
                 }
-                (vtep, serial, accepts) = sockets.direct_reply() => {
-                    lock(&self.0.direct).record_reply(vtep, serial, accepts, monotonic());
+                (serial, accepts) = sockets.direct_reply() => {
+                    lock(&self.0.direct).record_reply(serial, accepts, monotonic());
                 }
                 Reply { vtep, packet } = sockets.reply() => {
                     lock(&self.0.paths).record_reply(vtep, packet, began.elapsed());

@@ -23,6 +23,7 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-ebpf/src/main.rs", "exports the programs and the licence by name"),
     ("overlay-ebpf/src/maps.rs", "reads and writes what maps point to"),
     ("overlay-ebpf/src/maps/connections.rs", "accesses the connection table"),
+    ("overlay-ebpf/src/maps/direct.rs", "reads the deadlines and the clock"),
     ("overlay-ebpf/src/maps/services.rs", "accesses the service maps"),
     ("overlay-ebpf/src/stage.rs", "decodes drop reasons"),
     ("overlay-ebpf/src/maps/multicast.rs", "accesses the multicast maps and ring buffer"),

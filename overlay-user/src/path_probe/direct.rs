@@ -183,13 +183,9 @@ impl DirectPaths {
         requests
     }
 
-    /// Records a reply from a VTEP. `accepts` is the answer if the probe was a question.
-    pub(super) fn record_reply(&mut self, vtep: IpAddr, serial: u64, accepts: bool, now: Duration) {
-        let Some(&(path, kind, deadline)) = self.pending.get(&serial).filter(|(path, ..)| path.vtep == vtep)
-        else {
-            return;
-        };
-        self.pending.remove(&serial);
+    /// Records a reply. `accepts` is the answer if the probe was a question.
+    pub(super) fn record_reply(&mut self, serial: u64, accepts: bool, now: Duration) {
+        let Some((path, kind, deadline)) = self.pending.remove(&serial) else { return };
         let Some(state) = self.paths.get_mut(&path) else { return };
         state.expire(now);
         let Some(index) = kind.index() else {

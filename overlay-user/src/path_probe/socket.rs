@@ -29,6 +29,9 @@ const UDP_NO_CHECK6_RX: libc::c_int = 102;
 /// `UDP_NO_CHECK6_TX`: send IPv6 datagrams with a zero UDP checksum.
 const UDP_NO_CHECK6_TX: libc::c_int = 101;
 
+/// The bits of a direct probe's serial number: enough for 20 years at the highest rate.
+const SERIAL_BITS: u32 = 40;
+
 /// Sends without a UDP checksum, as the eBPF programs do.
 #[derive(Clone, Copy, Debug)]
 struct NoCheck;
@@ -137,21 +140,28 @@ impl Sockets {
 
     /// Sends a direct probe.
     pub(super) fn send_direct(&self, request: &Request) {
-        let vtep = request.path.vtep;
+        let vtep = request.sample.replier;
         let Some(socket) = self.direct.for_vtep(vtep) else { return };
         let Ok(own) = socket.local_addr() else { return };
-        let probe = Probe::new(own.port(), request.serial ^ self.secret.hash_one(vtep));
+        let probe = Probe::new(own.port(), self.direct_number(request.serial));
         let _lost = socket.try_send_to(&frames::direct(request, probe), SocketAddr::new(vtep, self.port));
     }
 
-    /// Waits for a reply to a direct probe: its sender, serial number, and answer to a question.
-    pub(super) async fn direct_reply(&self) -> (IpAddr, u64, bool) {
+    /// Waits for a valid reply to a direct probe: its serial number, and the answer to a question.
+    pub(super) async fn direct_reply(&self) -> (u64, bool) {
         loop {
-            let (start, vtep) = self.direct.receive::<{ VXLAN + Probe::LEN }>().await;
-            if let Some(reply) = Probe::parse_reply(&start[VXLAN..]) {
-                return (vtep, reply.number() ^ self.secret.hash_one(vtep), reply.accepts_direct());
+            let (start, _) = self.direct.receive::<{ VXLAN + Probe::LEN }>().await;
+            let Some(reply) = Probe::parse_reply(&start[VXLAN..]) else { continue };
+            let serial = reply.number() & ((1 << SERIAL_BITS) - 1);
+            if reply.number() == self.direct_number(serial) {
+                return (serial, reply.accepts_direct());
             }
         }
+    }
+
+    /// The number of a direct probe: its serial number, and a keyed hash of that.
+    fn direct_number(&self, serial: u64) -> u64 {
+        self.secret.hash_one(serial) << SERIAL_BITS | serial
     }
 
     /// Waits for a valid reply.

@@ -31,8 +31,10 @@ pub struct SamplePacket {
     pub src: IpAddr,
     /// The address of an endpoint of the other node.
     pub dst: IpAddr,
-    /// The path MTU for inner IP packets.
+    /// The MTU of the endpoints on this path.
     pub length: u16,
+    /// The VTEP address from which the other node replies. A dual-stack node may prefer another family than this one.
+    pub replier: IpAddr,
 }
 
 /// Why packets to a node use VXLAN although their network allows direct routing.

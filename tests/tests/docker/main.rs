@@ -13,6 +13,7 @@ mod coexist;
 mod compose;
 mod data_path;
 mod differential;
+mod direct;
 mod egress;
 mod encrypted;
 mod gc;

@@ -34,11 +34,17 @@ fn colons(mac: [u8; 6]) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
+/// The first host prefers IPv4 and the second IPv6, so each replies to a probe from its other address.
+fn crossed(number: u8) -> Vec<IpAddr> {
+    let families = [over_v4(number), over_v6(number)];
+    if number == 1 { families.concat() } else { families.into_iter().rev().flatten().collect() }
+}
+
 #[test]
 fn containers_get_the_same_frames_without_outer_headers() {
     const EXPLICIT: [u8; 6] = [2, 0, 0, 0, 0, 3];
     let extra = Ipv4Addr::new(10, 9, 0, 1);
-    for (name, vteps) in [("direct4", over_v4 as fn(u8) -> Vec<IpAddr>), ("direct6", over_v6)] {
+    for (name, vteps) in [("direct4", over_v4 as fn(u8) -> Vec<IpAddr>), ("direct46", crossed)] {
         let lab = lab(name, vteps, |lab| {
             lab.cluster.endpoints[0].options = format!("allowed_ips = [\"{extra}/32\"]\n");
             lab.declare_container(1, BLUE, "c", &addresses(3)).expect("c");

@@ -61,7 +61,9 @@ fn set_deadline(kernel: &mut Kernel, version: u16, nanos: u64) {
 fn sender() -> Kernel {
     let mut kernel = node(OUTER_SRC, DEVICE_MAC);
     kernel.set_port(&port(&[prefix(NOBODY.v4, 32), prefix(NOBODY.v6, 128)], Port::DIRECT));
-    [4, 6].into_iter().for_each(|version| set_deadline(&mut kernel, version, u64::MAX));
+    for version in [4, 6] {
+ set_deadline(&mut kernel, version, u64::MAX);
+}
     kernel
 }
 

@@ -20,7 +20,7 @@ impl Simulation {
             dst_mac: MacAddr::ZERO,
             src: ip(1),
             dst: ip(2),
-            length: 1450,
+            length: 1450, replier: ip(3),
         };
         let path = |number| (DirectPath { vtep: ip(number), vni: Vni::FIRST, is_v6: false }, sample);
         let mut paths = DirectPaths::default();
@@ -30,10 +30,10 @@ impl Simulation {
 
     fn tick(&mut self, mut passes: impl FnMut(Kind) -> bool) {
         self.now += TICK;
-        for Request { path, kind, serial, .. } in self.paths.round(self.now) {
+        for Request { kind, serial, .. } in self.paths.round(self.now) {
             self.sent.push(kind);
             if kind == Kind::Question || passes(kind) {
-                self.paths.record_reply(path.vtep, serial, self.accepts, self.now);
+                self.paths.record_reply(serial, self.accepts, self.now);
             }
         }
     }
@@ -113,16 +113,17 @@ fn a_stalled_agent_does_not_blame_the_path() {
 }
 
 #[test]
-fn a_reply_counts_only_from_the_probed_node() {
+fn a_late_reply_does_not_count() {
     let mut simulation = Simulation::new(1);
     for _ in 0..50 {
-        simulation.now += TICK;
-        for request in simulation.paths.round(simulation.now) {
-            simulation.paths.record_reply([192, 0, 2, 1].into(), request.serial, true, simulation.now);
+        let requests = simulation.paths.round(simulation.now);
+        simulation.now += LIFETIME;
+        for request in requests {
+            simulation.paths.record_reply(request.serial, true, simulation.now);
         }
+        assert_eq!(simulation.direct(), 0);
     }
-    assert_eq!((simulation.direct(), simulation.obstacle()), (0, Some(Obstacle::Probing)));
-    assert!(simulation.paths.pending.len() <= 2);
+    assert_eq!(simulation.obstacle(), Some(Obstacle::Probing));
 }
 
 #[test]

@@ -160,7 +160,10 @@ impl State {
 
     /// The paths to probe: those with an endpoint at each end.
     pub fn direct_paths(&self) -> BTreeMap<DirectPath, SamplePacket> {
-        let Some(cluster) = self.cluster() else { return BTreeMap::new() };
+        let (Some(cluster), Some(underlay), true) = (self.cluster(), self.underlay(), self.has_direct()) else {
+            return BTreeMap::new();
+        };
+        let (own, mtu) = (underlay.vteps, self.inner_mtu().unwrap_or(u16::MAX));
         let mut addresses = BTreeMap::new();
         for network in cluster.networks.values().filter(|network| self.is_direct(&network.name)) {
             for (_, endpoint) in cluster.endpoints_of(&network.name) {
@@ -174,9 +177,11 @@ impl State {
         }
         let path = |(&(vni, is_v6, node), &dst): (&(Vni, bool, &str), &IpAddr)| {
             let src = *addresses.get(&(vni, is_v6, self.node_name.as_str()))?;
-            let node = self.remote_node(cluster, self.underlay()?.vteps, node)?;
+            let node = self.remote_node(cluster, own, node)?;
+            let is_v4 = node.vteps.destination_for(&own)?.is_ipv4();
+            let replier = node.vteps.iter().find(|vtep| vtep.is_ipv4() == is_v4)?;
             let (vtep, hop, dst_mac) = self.direct_hop(node).ok()?;
-            let sample = SamplePacket { src_mac: hop.source_mac, dst_mac, src, dst, length: hop.inner_mtu };
+            let sample = SamplePacket { src_mac: hop.source_mac, dst_mac, src, dst, length: hop.inner_mtu.min(mtu), replier };
             Some((DirectPath { vtep, vni, is_v6 }, sample))
         };
         addresses.iter().filter_map(path).collect()

@@ -1,7 +1,11 @@
 //! Turning direct routing on and off through the API.
 
-use overlay_lab::{Engine, Options, direct, run};
-use overlay_tests::support::{BLUE, RED, addresses, assert_connected, container, hosts_of, start};
+use std::{env, time::Duration};
+
+use overlay_lab::{Capture, Engine, Options, direct, run, skip};
+use overlay_tests::support::{
+    BLUE, RED, addresses, assert_connected, container, hosts_of, start, wait_healthy,
+};
 
 use super::wait_direct;
 
@@ -36,4 +40,28 @@ fn a_network_is_routed_directly_unless_that_is_unsafe() {
     overlay("network update blue --routing vxlan").expect("updated");
     direct::wait_mode(&lab.hosts[1], "h1", "vxlan", "no endpoints").expect("turned off");
     assert_connected(container(&lab, "a"), container(&lab, "b"));
+}
+
+#[test]
+fn a_node_of_an_earlier_release_gets_vxlan() {
+    let Some(previous) = env::var_os("OVERLAY_BIN_PREVIOUS") else {
+        let reason = "OVERLAY_BIN_PREVIOUS does not name the binary of a release";
+        return skip("direct::settings::a_node_of_an_earlier_release_gets_vxlan", reason);
+    };
+    let mut lab =
+        hosts_of(&Options { engine: Engine::Gossip, ..Options::for_test("dirold", 3).expect("options") });
+    lab.hosts[2].overlay = previous.into();
+    for (host, name) in ["a", "b", "c"].into_iter().enumerate() {
+        lab.declare_container(host, BLUE, name, &addresses(host as u8 + 1)).expect("declared");
+    }
+    start(&mut lab);
+    let mut capture = Capture::inbound(&lab.hosts[2].netns, "eth0", "net 10.1.0.0/24").expect("a capture");
+    run(lab.hosts[0].overlay().args(["network", "update", BLUE, "--routing", "auto"])).expect("updated");
+    wait_direct(&lab);
+    direct::wait_mode(&lab.hosts[0], "h3", "vxlan", "does not accept").expect("refused");
+    for (one, other) in [("a", "b"), ("a", "c"), ("b", "c")] {
+        assert_connected(container(&lab, one), container(&lab, other));
+    }
+    assert_eq!(capture.fields("", &["ip.src"]).expect("tshark").len(), 0, "neither probes nor packets");
+    wait_healthy(&lab, Duration::from_secs(5));
 }
