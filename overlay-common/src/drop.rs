@@ -74,6 +74,8 @@ drop_reasons! {
     SpoofedDirect = 38, "spoofed_direct", "a directly routed packet that did not come from the MAC address of its source's node";
     DirectFromHost = 39, "direct_from_host", "an outgoing packet between two addresses of a directly routed network that the BPF programs did not send";
     DirectProbe = 40, "direct_probe", "a probe for direct routing for a network that this node no longer routes directly, or not from the MAC address of its source's node";
+    PolicyIngress = 41, "policy_ingress", "a packet that the policies of the receiving endpoint deny";
+    PolicyEgress = 42, "policy_egress", "a packet that the policies of the sending endpoint deny";
 }
 
 impl DropReason {

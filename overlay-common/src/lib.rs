@@ -30,6 +30,7 @@ pub mod map;
 pub mod mark;
 pub mod meta;
 pub mod nd;
+pub mod policy;
 pub mod probe;
 pub mod reply;
 pub mod sctp;

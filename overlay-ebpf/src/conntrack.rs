@@ -1,4 +1,5 @@
-//! Connection tracking at an endpoint's port, for flows to VIPs and for the return path of external clients.
+//! Connection tracking at an endpoint's port, for flows to VIPs, for the return path of external clients, and for
+//! network policy.
 //!
 //! `parse` derives a packet's key, `follow` finds its connection and updates the state, `open` creates one, and `nat`
 //! rewrites the packet. Packets that need none of this meet only a flag of their FDB entry.
@@ -8,6 +9,7 @@ mod follow;
 mod nat;
 mod open;
 mod parse;
+pub(crate) mod policy;
 mod table;
 
 use overlay_common::{

@@ -6,7 +6,9 @@ use overlay_common::{
     map::{Fdb, Port, Slice},
 };
 
-use crate::{conntrack::Tracking, fib, inner::Flow, maps::Network, outer::Outer, service::Selection};
+use crate::{
+    conntrack::Tracking, fib, inner::Flow, maps::Network, outer::Outer, policy::Query, service::Selection,
+};
 
 /// The state of one packet. Nothing in it outlives the packet, and nothing is reset before the next one.
 #[repr(C)]
@@ -21,6 +23,7 @@ pub(crate) struct Context {
     pub(crate) outer: Outer,
     pub(crate) tracking: Tracking,
     pub(crate) selection: Selection,
+    pub(crate) query: Query,
     /// The underlay route of a packet that XDP transmits.
     pub(crate) next_hop: fib::Route,
 }

@@ -7,6 +7,9 @@ use crate::{Verdict, conntrack, helpers, maps, packet::Packet};
 /// Delivers a frame to a local endpoint. `has_protocol`: `skb->protocol` is correct, and is IPv4 or IPv6.
 #[inline(always)]
 pub(crate) fn to_endpoint(pkt: Packet<'_>, fdb: Fdb, has_protocol: bool) -> Result<Verdict, DropReason> {
+    if fdb.has_policy() {
+        conntrack::policy::check(&pkt, fdb.to(), true)?;
+    }
     let Some(mut pkt) = conntrack::inbound(pkt, fdb)? else { return Ok(Verdict::Redirected) };
     if fdb.flags() & Fdb::HOST != 0 {
         return to_host(pkt, fdb.to());

@@ -17,7 +17,7 @@ use overlay_common::{
 
 use self::check::{CHECKED, REPLY, UNKNOWN_NEIGH};
 use crate::{
-    Dropped, Verdict, deliver, direct, encap, fast_path,
+    Dropped, Verdict, conntrack, deliver, direct, encap, fast_path,
     inner::Flow,
     maps, multicast,
     packet::{Family, Packet},
@@ -57,7 +57,27 @@ pub(crate) fn run_netkit(ctx: &TcContext) -> Result<Verdict, Dropped> {
     let Ok(port) = maps::port(pkt.ifindex()) else { return Ok(Verdict::Pass) };
     let Some((mac, flow)) = fast_path::check(&pkt, port) else { return Ok(Verdict::Pass) };
     let Some((vni, fdb)) = fast_path::decide(&pkt, port, mac, &flow, false) else { return Ok(Verdict::Pass) };
-    to_node(pkt, port, (vni, fdb), &flow).map_err(|reason| Dropped { vni: port.vni(), reason })
+    check_policy(&pkt, port, Decision::Forward(vni, fdb))
+        .and_then(|()| to_node(pkt, port, (vni, fdb), &flow))
+        .map_err(|reason| Dropped { vni: port.vni(), reason })
+}
+
+/// Checks a frame that is ready to be sent against the policy of its sender.
+#[inline(always)]
+fn check_policy(pkt: &Packet<'_>, port: &Port, decision: Decision) -> Result<(), DropReason> {
+    if port.flags & Port::POLICY == 0 {
+        return Ok(());
+    }
+    match decision {
+        Decision::Reply => Ok(()),
+        // An endpoint always reaches itself through a VIP.
+        Decision::Forward(_, fdb) if fdb.delivery() == Fdb::PEER && fdb.to() == pkt.ifindex() => Ok(()),
+        // A multicast copy was already checked, or comes from the agent.
+        _ if mark::parse_copy(pkt.mark()).is_some() => Ok(()),
+        Decision::Forward(..) | Decision::Replicate | Decision::FloodRequest => {
+            conntrack::policy::check(pkt, pkt.ifindex(), false)
+        }
+    }
 }
 
 /// Sends a frame to the node of a remote FDB entry.
@@ -89,6 +109,7 @@ fn frame(pkt: Packet<'_>, port: &Port) -> Result<Verdict, DropReason> {
         };
         (decision, flow)
     };
+    check_policy(&pkt, port, decision)?;
     act(pkt, port, decision, &flow)
 }
 

@@ -44,6 +44,7 @@ mod neigh;
 mod neigh_remote;
 mod outer;
 pub mod packet;
+mod policy;
 mod probe;
 mod service;
 mod stage;

@@ -3,6 +3,7 @@
 mod connections;
 mod direct;
 mod multicast;
+mod policy;
 mod published;
 mod services;
 
@@ -27,6 +28,7 @@ pub(crate) use self::{
     },
     direct::{is_direct_net, is_direct_path},
     multicast::{charge_rate, copies, has_multicast, is_within_rate, listener, message, submit},
+    policy::{count_hit, is_peer, rule},
     published::published,
     services::{affinity, backend, count_flow, serving, set_affinity, vip},
 };

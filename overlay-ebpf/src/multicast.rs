@@ -23,7 +23,7 @@ use self::{
     snoop::snoop,
     source_check::check_source,
 };
-use crate::{Verdict, maps, packet::Packet, stage};
+use crate::{Verdict, conntrack, maps, packet::Packet, stage};
 
 /// Whether ARP and ND for addresses that are not in the tables are replicated in a network.
 #[inline(always)]
@@ -51,6 +51,7 @@ pub(crate) fn from_vtep(pkt: &Packet<'_>, vni: u32, vtep: Ip16) -> Result<Verdic
 #[inline(always)]
 fn dispatch(pkt: &Packet<'_>, vni: u32, ifindex: u32, vtep: Ip16) -> Result<Verdict, DropReason> {
     let ((high, low), vni, ifindex) = (vtep.halves(), u64::from(vni), u64::from(ifindex));
+    stage::result(conntrack::policy::describe(pkt.skb()))?;
     let mut outcome = replicate(pkt.skb(), vni, ifindex, high, low);
     if outcome == FOR_AGENT {
         outcome = snoop(pkt.skb(), vni, ifindex, high, low);

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use arcstr::ArcStr;
@@ -26,6 +27,7 @@ mod name;
 mod network;
 mod node;
 mod pod_cidr;
+pub mod policy;
 mod published;
 mod request;
 mod route;
@@ -72,7 +74,7 @@ pub type EndpointChanges = BTreeMap<EndpointId, Option<Endpoint>>;
 pub type ServiceChanges = BTreeMap<ServiceId, Option<Service>>;
 
 /// The top-level keys of cluster.toml.
-const KEYS: [&str; 5] = ["encrypted", "node", "network", "endpoint", "service"];
+const KEYS: [&str; 6] = ["encrypted", "node", "network", "endpoint", "service", "policy"];
 
 /// A validated cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,6 +94,10 @@ pub struct Cluster {
     /// The networks in which each node has a pod CIDR. The subnets of such a network are this node's pod CIDR, and the
     /// only remote endpoints in it are those of the hosts.
     pub pod_cidrs: BTreeMap<String, PodCidrs>,
+    /// The network policies by name.
+    pub policies: BTreeMap<String, policy::Policy>,
+    /// The pods that policies may select, by each of their addresses.
+    pub pods: BTreeMap<IpAddr, Arc<policy::Pod>>,
 }
 
 /// A member of the cluster.
@@ -205,7 +211,9 @@ impl Cluster {
         let endpoints = endpoint::read_all(&root, &nodes, &networks, &mut taken)?;
         let services = service::read_all(&root, &networks, &endpoints, &mut taken)?;
         let published = published::read_all(&root, &networks, &services)?;
-        let mut cluster = Self { nodes, networks, routes, endpoints, services, published, ..Self::default() };
+        let policies = policy::read_all(&root, &networks)?;
+        let mut cluster =
+            Self { nodes, networks, routes, endpoints, services, published, policies, ..Self::default() };
         cluster.add_hosts();
         Ok(cluster)
     }

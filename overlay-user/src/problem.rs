@@ -189,6 +189,14 @@ problem_codes! {
         "the connection table or the external clients' quota is full, or refused a connection in the last 10 s",
         "raise connections.max or connections.max_external in overlay.toml, and restart the agent";
 
+    // Network policy.
+    TooManyRules, "too_many_rules", Degraded,
+        "the policies of a local endpoint have more rules than fit into a list, so changes of policy are not applied on this node",
+        "merge peers under one label, or ports into ranges; until then endpoints keep their last rules, and new ones with a policy get no traffic";
+    PolicyUnmatched, "policy_unmatched", Note,
+        "a name in a policy matches no endpoint",
+        "correct the name, unless its containers are yet to start";
+
     // Host access, egress and published ports.
     Host, "host", Degraded,
         "the host's own interface in a network cannot be set up",

@@ -2,7 +2,9 @@
 
 pub mod direct;
 pub mod event;
+mod hook;
 pub mod plan;
+pub mod policy;
 mod published;
 pub mod state;
 mod vip;
@@ -14,8 +16,10 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net};
-use overlay_common::{MacAddr, Vni};
+use overlay_common::{MacAddr, Vni, policy::Rule};
 
+pub use self::hook::{Hook, Program};
+use self::policy::{PolicyId, PortPolicy};
 pub use self::{
     published::{PublishedMatch, PublishedPorts, PublishedTarget},
     vip::{BackendSet, BackendSetKey, Clients, Vip},
@@ -53,6 +57,10 @@ pub struct Tables {
     pub routes: BTreeMap<(Vni, IpNet), Route>,
     /// The listeners of each multicast group, and whether their copies must be encrypted.
     pub listeners: BTreeMap<(Vni, Group, Listener), bool>,
+    /// The prefixes of each address set, and whether each is a member or an exception.
+    pub peers: BTreeMap<(PolicyId, IpNet), bool>,
+    /// The rule lists.
+    pub rules: BTreeMap<PolicyId, Vec<Rule>>,
     /// The local endpoints by the host side of their veth.
     pub ports: BTreeMap<Ifindex, Port>,
     /// The published ports that XDP balances.
@@ -76,6 +84,8 @@ impl Tables {
             vips: select_entries(&self.vips, all().flat_map(|other| other.vips.keys())),
             routes: select_entries(&self.routes, all().flat_map(|other| other.routes.keys())),
             listeners: select_entries(&self.listeners, all().flat_map(|other| other.listeners.keys())),
+            peers: select_entries(&self.peers, all().flat_map(|other| other.peers.keys())),
+            rules: select_entries(&self.rules, all().flat_map(|other| other.rules.keys())),
             ports: select_entries(&self.ports, all().flat_map(|other| other.ports.keys())),
             published: select_entries(&self.published, all().flat_map(|other| other.published.keys())),
             hooks: select_keys(&self.hooks, all().flat_map(|other| &other.hooks)),
@@ -231,6 +241,8 @@ pub enum FdbTarget {
         host: bool,
         /// Whether a published port forwards into its network.
         published: bool,
+        /// Whether its port has a rule list.
+        policy: bool,
     },
     /// To another node.
     Remote {
@@ -323,73 +335,8 @@ pub struct Port {
     pub egress: bool,
     /// Whether packets from its own addresses may be routed directly.
     pub direct: bool,
+    /// Its rule lists.
+    pub policy: PortPolicy,
     /// The peer device, if that is this host's interface.
     pub host_end: Option<Ifindex>,
-}
-
-/// A program attached to a device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Hook {
-    /// The program.
-    pub program: Program,
-    /// The device.
-    pub ifindex: Ifindex,
-}
-
-/// A program that is attached to devices.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Program {
-    /// On the host side of an endpoint's veth.
-    FromContainer,
-    /// On the container side of a netkit pair. Frames that it does not handle go to `FromContainer`.
-    FromNetkit,
-    /// After `FromContainer`. Drops all frames while that program is detached.
-    Unguarded,
-    /// On the anchors, for packets that `FromUnderlay` passes to them. It is attached before `FromUnderlay`.
-    FromAnchor,
-    /// On the WireGuard device, for decrypted packets.
-    FromWireguard,
-    /// On the underlay device's ingress.
-    FromUnderlay,
-    /// `FromUnderlay` for a device without Ethernet headers.
-    FromL3,
-    /// On the underlay device's egress.
-    ToUnderlay,
-    /// `ToUnderlay` for a device without Ethernet headers.
-    ToL3,
-    /// On the underlay device, at XDP. It passes frames to `FromUnderlay`, so it is attached after that.
-    XdpUnderlay,
-}
-
-impl Program {
-    /// The name of the program in the kernel.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::FromContainer => "from_container",
-            Self::FromNetkit => "from_netkit",
-            Self::Unguarded => "unguarded",
-            Self::FromUnderlay => "from_underlay",
-            Self::FromAnchor => "from_anchor",
-            Self::FromWireguard => "from_wireguard",
-            Self::FromL3 => "from_l3",
-            Self::ToUnderlay => "to_underlay",
-            Self::ToL3 => "to_l3",
-            Self::XdpUnderlay => "xdp_underlay",
-        }
-    }
-
-    /// The direction in which the program is attached.
-    pub const fn direction(self) -> &'static str {
-        match self {
-            Self::FromContainer
-            | Self::Unguarded
-            | Self::FromUnderlay
-            | Self::FromL3
-            | Self::FromAnchor
-            | Self::FromWireguard
-            | Self::XdpUnderlay => "ingress",
-            Self::ToUnderlay | Self::ToL3 => "egress",
-            Self::FromNetkit => "peer",
-        }
-    }
 }

@@ -14,6 +14,7 @@ use overlay_common::{
         DropKey, Fdb, FdbKey, GroupKey, Member, MemberKey, Neigh, NeighKey, Net, NodeConfig, Port, Route,
         RouteKey,
     },
+    policy::{PeerKey, Rule, RuleKey},
     vxlan::Vtep,
 };
 use overlay_user::kernel::datapath::bpf::{OBJECT, constants};
@@ -130,6 +131,9 @@ pub struct Kernel {
     pub nets: HashMap<MapData, u32, Net>,
     pub routes: LpmTrie<MapData, RouteKey, Route>,
     pub direct_paths: HashMap<MapData, DirectKey, Deadline>,
+    pub rules: HashMap<MapData, RuleKey, Rule>,
+    pub peers: LpmTrie<MapData, PeerKey, u32>,
+    pub rule_hits: PerCpuHashMap<MapData, u64, u64>,
     pub services: ServiceMaps,
     pub groups: HashMap<MapData, GroupKey, Fdb>,
     pub replication: Array<MapData, u64>,
@@ -227,6 +231,9 @@ impl Kernel {
             nets: take(&mut ebpf, "NETS"),
             routes: take(&mut ebpf, "ROUTES"),
             direct_paths: take(&mut ebpf, "DIRECT_PATHS"),
+            rules: take(&mut ebpf, "RULES"),
+            peers: take(&mut ebpf, "PEERS"),
+            rule_hits: take(&mut ebpf, "RULE_HITS"),
             services: ServiceMaps::take(&mut ebpf),
             groups: take(&mut ebpf, "MCAST_GROUPS"),
             replication: take(&mut ebpf, "MCAST_RATES"),

@@ -24,6 +24,8 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-ebpf/src/maps.rs", "reads and writes what maps point to"),
     ("overlay-ebpf/src/maps/connections.rs", "accesses the connection table"),
     ("overlay-ebpf/src/maps/direct.rs", "reads the deadlines and the clock"),
+    ("overlay-ebpf/src/maps/policy.rs", "reads the rules"),
+    ("overlay-ebpf/src/policy.rs", "passes a callback to the kernel"),
     ("overlay-ebpf/src/maps/services.rs", "accesses the service maps"),
     ("overlay-ebpf/src/stage.rs", "decodes drop reasons"),
     ("overlay-ebpf/src/maps/multicast.rs", "accesses the multicast maps and ring buffer"),

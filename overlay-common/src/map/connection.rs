@@ -50,6 +50,8 @@ impl ConnectionKey {
     pub const OUTBOUND: u8 = 0;
     /// Direction: the packet is delivered to the endpoint.
     pub const INBOUND: u8 = 1;
+    /// In place of a direction: the entry is a `Connection::POLICY`, and the source is the endpoint.
+    pub const POLICY: u8 = 2;
     /// In place of an interface index: the packet comes from an external client, and has not passed netfilter.
     pub const NO_PORT: u32 = 0;
 
@@ -95,7 +97,7 @@ map_type! {
         pub id: u32,
         /// The connection's state; unused in the reply direction.
         pub progress: Progress,
-        /// `ConntrackConfig::generation` when the backend was last known to be serving.
+        /// `ConntrackConfig::generation` when the backend was last known to be serving, or the policy to allow it.
         pub generation: u32,
         /// In an original entry with `Connection::BYPASS`, as in `Published`. Other entries do not use these fields.
         pub host_port: u32,
@@ -128,6 +130,10 @@ impl Connection {
     pub const BYPASS: u16 = 1 << 8;
     /// Not a connection: translates a packet of a `BYPASS` connection that netfilter has translated to the VIP.
     pub const ALIAS: u16 = 1 << 9;
+    /// The entry has no twin and translates nothing: it says that the port's policy allows the connection.
+    pub const POLICY: u16 = 1 << 10;
+    /// With `POLICY`: the peer opened the connection.
+    pub const ACCEPTED: u16 = 1 << 11;
 
     /// Whether any of these flags is set.
     #[inline(always)]
@@ -181,7 +187,7 @@ map_type! {
     pub struct ConntrackConfig {
         /// The idle timeouts.
         pub timeouts: Timeouts,
-        /// Incremented when a backend stops serving, so that flows check theirs again.
+        /// Incremented when a backend stops serving or a policy changes, so that flows are checked again.
         pub generation: u32,
         /// Maximum number of established connections.
         pub max: u32,

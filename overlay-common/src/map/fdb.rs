@@ -35,7 +35,8 @@ map_type! {
     /// entry.
     ///
     /// A single word, because array slots are overwritten in place: a torn read could combine local delivery with a
-    /// VTEP index. From the lowest bit: 32 bits of `to`, 8 of `delivery`, 8 of `flags`; the rest is zero.
+    /// VTEP index. From the lowest bit: 32 bits of `to`, 8 of `delivery`, 8 of `flags`, 1 of `has_policy`; the rest is
+    /// zero.
     pub struct Fdb {
         word: u64,
     } size 8, align 8
@@ -107,6 +108,18 @@ impl Fdb {
     #[must_use]
     pub const fn with_flags(self, flags: u8) -> Self {
         Self { word: self.word | (flags as u64) << 40 }
+    }
+
+    /// Says that the local endpoint's port has `Port::POLICY`.
+    #[must_use]
+    pub const fn with_policy(self, has_policy: bool) -> Self {
+        Self { word: self.word | (has_policy as u64) << 48 }
+    }
+
+    /// Whether frames to the local endpoint must pass its policy.
+    #[inline(always)]
+    pub const fn has_policy(self) -> bool {
+        self.word & 1 << 48 != 0
     }
 
     /// Decodes a map word; `None` if it is empty.

@@ -132,7 +132,7 @@ pub(super) fn external(skb: Skb) -> Outcome {
 
 #[unsafe(export_name = "conntrack_parse")]
 #[inline(never)]
-extern "C" fn parse(skb: Skb, ifindex: u64, direction: u64) -> Outcome {
+pub(super) extern "C" fn parse(skb: Skb, ifindex: u64, direction: u64) -> Outcome {
     stage::run(skb, |pkt, context| {
         let Tracking { headers, now, generation, has_external, packet, .. } = &mut context.tracking;
         // Read before any backend is, so that a later change of backends cannot go unnoticed.

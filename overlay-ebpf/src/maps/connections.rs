@@ -155,6 +155,13 @@ impl Slot {
         }
     }
 
+    /// Moves an entry without a twin to its LRU map.
+    #[inline(always)]
+    pub(crate) fn demote(&self) {
+        let _stored = self.store();
+        self.delete_assured();
+    }
+
     /// Deletes the entry. An assured one may have left a copy in its LRU map.
     #[inline(always)]
     pub(crate) fn delete(&self) {

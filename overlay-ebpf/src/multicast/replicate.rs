@@ -10,7 +10,7 @@ use overlay_common::{
 };
 
 use super::recipients::{self, Recipients};
-use crate::{deliver, helpers, maps, packet::Packet};
+use crate::{deliver, helpers, maps, packet::Packet, policy};
 
 /// The frame has been handled. The other outcomes are `FOR_AGENT` and the `DropReason` numbers.
 pub(super) const DONE: i64 = -1;
@@ -102,7 +102,9 @@ extern "C" fn to_port(index: u64, walk: *mut Walk) -> u64 {
     };
     if fdb.delivery() == Fdb::PEER && fdb.to() != walk.ifindex {
         let ctx = TcContext::new(walk.skb);
-        if deliver::copy(&Packet::new(&ctx), fdb) {
+        if !policy::admits_copy(fdb.to()) {
+            maps::count_drop(walk.vni, DropReason::PolicyIngress);
+        } else if deliver::copy(&Packet::new(&ctx), fdb) {
             maps::count(if walk.ifindex == 0 { Counter::FromUnderlay } else { Counter::ToLocal });
         } else {
             maps::count_drop(walk.vni, DropReason::KernelRefused);

@@ -113,6 +113,8 @@ impl Health {
                 }
             }
             Event::Services(_)
+            | Event::Policies(_)
+            | Event::Pods(_)
             | Event::SourceFailed(_)
             | Event::Underlay(_)
             | Event::PortUp { .. }

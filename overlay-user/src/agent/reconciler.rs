@@ -15,7 +15,7 @@ use crate::{
     tables::{Tables, Vip, plan},
 };
 
-/// Above this many FDB, neighbour and backend entries, most audits skip those tables.
+/// Above this many FDB, neighbour, backend and address set entries, most audits skip those tables.
 const LARGE_TABLES: usize = 20_000;
 /// How often an audit reads the large tables too.
 const FULL_AUDIT_INTERVAL: Duration = Duration::from_secs(55);
@@ -70,8 +70,9 @@ impl<D: Datapath> Reconciler<D> {
     /// Reads the datapath back and repairs it. Large tables are read and recomputed only once per
     /// `FULL_AUDIT_INTERVAL`.
     pub(super) fn audit(&mut self, desired: impl FnOnce() -> Option<Tables>) -> Result<(), DatapathError> {
-        let Tables { fdb, neigh, vips, .. } = &mut self.installed;
-        let large = fdb.len() + neigh.len() + vips.values().map(Vip::size).sum::<usize>() > LARGE_TABLES;
+        let Tables { fdb, neigh, vips, peers, .. } = &mut self.installed;
+        let large = fdb.len() + neigh.len() + peers.len() + vips.values().map(Vip::size).sum::<usize>()
+            > LARGE_TABLES;
         let small = if large && self.read_at.elapsed() < FULL_AUDIT_INTERVAL {
             self.datapath.read_small()?
         } else {
@@ -80,7 +81,7 @@ impl<D: Datapath> Reconciler<D> {
         let now = unix_time();
         self.findings.ran(now);
         let (mut found, unread) = if let Some(small) = small {
-            (small, Some((mem::take(fdb), mem::take(neigh), mem::take(vips))))
+            (small, Some((mem::take(fdb), mem::take(neigh), mem::take(vips), mem::take(peers))))
         } else {
             self.read_at = Instant::now();
             (self.datapath.read()?, None)
@@ -90,7 +91,7 @@ impl<D: Datapath> Reconciler<D> {
         // The installed tables were the desired ones, unless a step has failed.
         let knows_repair = unread.is_some() && self.error.is_none();
         if let Some(unread) = unread {
-            (found.fdb, found.neigh, found.vips) = unread;
+            (found.fdb, found.neigh, found.vips, found.peers) = unread;
         }
         self.installed = found;
         if knows_repair {

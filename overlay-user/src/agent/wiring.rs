@@ -179,6 +179,7 @@ impl Agent {
         self.check_paths().await;
         self.underlay.check_routes(&self.state, &mut self.health);
         self.check_connections();
+        self.remove_rule_hits();
         self.check_engine().await;
         self.record_nodes().await;
         self.health.save_history();

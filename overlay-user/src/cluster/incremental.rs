@@ -18,8 +18,8 @@ use self::{
     simple::{Block, HEADER, Names},
 };
 use super::{
-    Cluster, EndpointChanges, KEYS, Network, Node, endpoint, network, node, published, route, service,
-    used_addresses::UsedAddresses,
+    Cluster, EndpointChanges, KEYS, Network, Node, endpoint, network, node, policy, published, route,
+    service, used_addresses::UsedAddresses,
 };
 use crate::util::document::Document;
 
@@ -79,9 +79,10 @@ pub(super) fn read(text: &str) -> Option<(Cluster, IncrementalParser)> {
     if !claims.sort_and_check() {
         return None;
     }
+    let policies = policy::read_all(&root, &networks).ok()?;
     let has_services = !services.is_empty();
     let parser = IncrementalParser { nodes: nodes.clone(), networks: networks.clone(), claims, has_services };
-    Some((Cluster { nodes, networks, routes, endpoints, services, ..Cluster::default() }, parser))
+    Some((Cluster { nodes, networks, routes, endpoints, services, policies, ..Cluster::default() }, parser))
 }
 
 /// Splits a text into its simple endpoints and the rest.

@@ -26,7 +26,7 @@ pub trait Datapath {
     /// Reads the installed tables.
     fn read(&mut self) -> Result<Tables, DatapathError>;
 
-    /// Reads all tables except the FDB, NEIGH and the VIPs, which grow with the number of endpoints. Returns `None` if
+    /// Reads all tables except the FDB, NEIGH, the VIPs and the address sets, which grow with the number of endpoints. Returns `None` if
     /// a full read is just as cheap.
     fn read_small(&mut self) -> Result<Option<Tables>, DatapathError> {
         Ok(None)
@@ -77,9 +77,12 @@ pub trait Datapath {
     /// Tries every step. Returns the sorted indices of the skipped steps, and the first error.
     fn try_all(&mut self, ops: &[Op]) -> (Vec<usize>, Result<(), DatapathError>) {
         let (mut skipped, mut failed, mut next) = (Vec::new(), None, 0);
+        let mut lacks_policy = false;
         while let Some(op) = ops.get(next) {
-            if self.is_staged() && failed.is_some() && matches!(op, Op::Attach(_)) {
-                // Incomplete tables must not become active. The active set keeps forwarding.
+            // Incomplete tables must not become active. The active set keeps forwarding.
+            if self.is_staged() && failed.is_some() && matches!(op, Op::Attach(_))
+                || lacks_policy && op.needs_policy()
+            {
                 skipped.push(next);
                 next += 1;
                 continue;
@@ -88,6 +91,7 @@ pub trait Datapath {
             next += done;
             if let Err(error) = result {
                 failed.get_or_insert(error);
+                lacks_policy |= ops.get(next).is_some_and(Op::prepares_policy);
                 skipped.push(next);
                 next += 1;
             }

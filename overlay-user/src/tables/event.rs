@@ -9,7 +9,10 @@ use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni};
 
 use crate::{
-    cluster::{Cluster, EndpointChanges, EndpointId, ServiceChanges, SourceError, Vteps},
+    cluster::{
+        Cluster, EndpointChanges, EndpointId, ServiceChanges, SourceError, Vteps,
+        policy::{PodChanges, PolicyChanges},
+    },
     tables::{Anchors, Ifindex, WireguardDevices},
 };
 
@@ -22,6 +25,10 @@ pub enum Event {
     Endpoints(EndpointChanges),
     /// Some services were added, changed or deleted.
     Services(ServiceChanges),
+    /// Some policies were added, changed or deleted.
+    Policies(PolicyChanges),
+    /// Some addresses got another pod, or its labels changed.
+    Pods(PodChanges),
     /// The source has no valid cluster. The last valid one stays in effect.
     SourceFailed(SourceError),
     /// A full snapshot of the underlay.

@@ -7,12 +7,12 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_common::{MacAddr, Vni};
+use overlay_common::{MacAddr, Vni, policy::Rule};
 
 use crate::{
     tables::{
         FdbEntry, FdbTarget, Group, Hook, Ifindex, Listener, Net, NodeEntry, Port, PublishedMatch,
-        PublishedTarget, Route, Tables, Vip, Vtep,
+        PublishedTarget, Route, Tables, Vip, Vtep, policy::PolicyId,
     },
     util::words::list,
 };
@@ -57,6 +57,14 @@ pub enum Op {
     SetListener(Vni, Group, Listener, bool),
     /// Removes a multicast listener.
     DelListener(Vni, Group, Listener),
+    /// Adds a prefix to an address set. The flag says whether it is a member or an exception.
+    SetPeer(PolicyId, IpNet, bool),
+    /// Removes a prefix from an address set.
+    DelPeer(PolicyId, IpNet),
+    /// Adds a rule list.
+    SetRules(PolicyId, Vec<Rule>),
+    /// Removes a rule list.
+    DelRules(PolicyId),
     /// Adds or changes a port.
     SetPort(Ifindex, Port),
     /// Removes a port.
@@ -90,6 +98,13 @@ fn sets(desired: &Tables, installed: &Tables, ops: &mut Vec<Op>) {
     ops.extend(changed(&desired.nets, &installed.nets).map(|(vni, net)| Op::SetNet(*vni, net.clone())));
     ops.extend(changed(&desired.vteps, &installed.vteps).map(|(ip, vtep)| Op::SetVtep(*ip, vtep.clone())));
     ops.extend(added(&desired.members, &installed.members).map(|(vni, vtep)| Op::AddMember(*vni, *vtep)));
+    // An endpoint is in the sets before it can be reached.
+    ops.extend(
+        changed(&desired.peers, &installed.peers).map(|((set, prefix), is)| Op::SetPeer(*set, *prefix, *is)),
+    );
+    ops.extend(
+        changed(&desired.rules, &installed.rules).map(|(list, rules)| Op::SetRules(*list, rules.clone())),
+    );
     let neigh = changed(&desired.neigh, &installed.neigh);
     ops.extend(neigh.map(|((vni, ip), mac)| Op::SetNeigh(*vni, *ip, *mac)));
     // Backends first, then the VIPs and FDB entries that refer to them.
@@ -117,6 +132,8 @@ fn removals(desired: &Tables, installed: &Tables, ops: &mut Vec<Op>) {
     ops.extend(added(&installed.hooks, &desired.hooks).map(|hook| Op::Detach(*hook)));
     ops.extend(removed(&desired.published, &installed.published).map(|at| Op::DelPublished(*at)));
     ops.extend(removed(&desired.ports, &installed.ports).map(|ifindex| Op::DelPort(*ifindex)));
+    ops.extend(removed(&desired.rules, &installed.rules).map(|list| Op::DelRules(*list)));
+    ops.extend(removed(&desired.peers, &installed.peers).map(|(set, prefix)| Op::DelPeer(*set, *prefix)));
     let listeners = removed(&desired.listeners, &installed.listeners);
     ops.extend(listeners.map(|(vni, group, listener)| Op::DelListener(*vni, *group, *listener)));
     ops.extend(removed(&desired.routes, &installed.routes).map(|(vni, subnet)| Op::DelRoute(*vni, *subnet)));
@@ -162,6 +179,8 @@ impl Op {
             Self::SetVip(..) | Self::DelVip(..) => "vips",
             Self::SetRoute(..) | Self::DelRoute(..) => "routes",
             Self::SetListener(..) | Self::DelListener(..) => "groups",
+            Self::SetPeer(..) | Self::DelPeer(..) => "peers",
+            Self::SetRules(..) | Self::DelRules(_) => "rules",
             Self::SetPort(..) | Self::DelPort(_) => "ports",
             Self::SetPublished(..) | Self::DelPublished(_) => "published",
             Self::Attach(_) | Self::Detach(_) => "link",
@@ -179,6 +198,8 @@ impl Op {
             | Self::DelVip(..)
             | Self::DelRoute(..)
             | Self::DelListener(..)
+            | Self::DelPeer(..)
+            | Self::DelRules(_)
             | Self::DelPort(_)
             | Self::DelPublished(_)
             | Self::Detach(_) => true,
@@ -191,10 +212,24 @@ impl Op {
             | Self::SetVip(..)
             | Self::SetRoute(..)
             | Self::SetListener(..)
+            | Self::SetPeer(..)
+            | Self::SetRules(..)
             | Self::SetPort(..)
             | Self::SetPublished(..)
             | Self::Attach(_) => false,
         }
+    }
+
+    /// Whether the step writes a rule list or an address set.
+    pub const fn prepares_policy(&self) -> bool {
+        matches!(self, Self::SetPeer(..) | Self::SetRules(..))
+    }
+
+    /// Whether the step must be left out after such a step has failed, so that every port keeps its last good rules.
+    /// The programs drop the frames of a new port that is left out.
+    pub const fn needs_policy(&self) -> bool {
+        matches!(self, Self::DelRules(_) | Self::DelPeer(..))
+            || matches!(self, Self::SetPort(_, port) if port.policy.is_restricted())
     }
 
     /// Whether the tables have an entry with the step's key.
@@ -213,6 +248,10 @@ impl Op {
             Self::SetListener(vni, group, listener, _) | Self::DelListener(vni, group, listener) => {
                 tables.listeners.contains_key(&(*vni, *group, *listener))
             }
+            Self::SetPeer(set, prefix, _) | Self::DelPeer(set, prefix) => {
+                tables.peers.contains_key(&(*set, *prefix))
+            }
+            Self::SetRules(list, _) | Self::DelRules(list) => tables.rules.contains_key(list),
             Self::SetPort(ifindex, _) | Self::DelPort(ifindex) => tables.ports.contains_key(ifindex),
             Self::SetPublished(at, _) | Self::DelPublished(at) => tables.published.contains_key(at),
             Self::Attach(hook) | Self::Detach(hook) => tables.hooks.contains(hook),
@@ -241,6 +280,10 @@ impl Op {
                 _ = tables.listeners.insert((vni, group, listener), encrypted);
             }
             Self::DelListener(vni, group, listener) => _ = tables.listeners.remove(&(vni, group, listener)),
+            Self::SetPeer(set, prefix, is_member) => _ = tables.peers.insert((set, prefix), is_member),
+            Self::DelPeer(set, prefix) => _ = tables.peers.remove(&(set, prefix)),
+            Self::SetRules(list, rules) => drop(tables.rules.insert(list, rules)),
+            Self::DelRules(list) => drop(tables.rules.remove(&list)),
             Self::SetPort(ifindex, port) => drop(tables.ports.insert(ifindex, port)),
             Self::DelPort(ifindex) => drop(tables.ports.remove(&ifindex)),
             Self::SetPublished(at, to) => _ = tables.published.insert(at, to),
@@ -272,6 +315,8 @@ impl fmt::Display for Op {
             Self::SetListener(vni, group, listener, _) | Self::DelListener(vni, group, listener) => {
                 write!(f, "VNI {vni} {group} {listener}")
             }
+            Self::SetPeer(set, prefix, _) | Self::DelPeer(set, prefix) => write!(f, "set {set} {prefix}"),
+            Self::SetRules(list, _) | Self::DelRules(list) => write!(f, "list {list}"),
             Self::SetPort(ifindex, _) | Self::DelPort(ifindex) => write!(f, "device #{ifindex}"),
             Self::SetPublished(at, _) | Self::DelPublished(at) => at.fmt(f),
             Self::Attach(hook) | Self::Detach(hook) => {

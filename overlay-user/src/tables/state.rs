@@ -25,6 +25,7 @@ mod encryption;
 mod incremental;
 mod listeners;
 mod pod_cidrs;
+mod policy;
 mod problems;
 mod published;
 mod routes;
@@ -79,6 +80,7 @@ pub struct State {
     /// The networks that external clients enter.
     published: BTreeSet<String>,
     direct: direct::DirectNetworks,
+    named_ports: policy::NamedPorts,
     revision: Revision,
     /// `firewall.routed_clients`.
     admits_routed_clients: bool,
@@ -117,6 +119,7 @@ impl State {
             with_routed_services: BTreeSet::new(),
             published: BTreeSet::new(),
             direct: direct::DirectNetworks::default(),
+            named_ports: policy::NamedPorts::default(),
             revision: Revision::default(),
             admits_routed_clients: false,
             xdp_ports: PublishedPorts::new(),
@@ -147,6 +150,7 @@ impl State {
         match event {
             Event::Cluster(cluster) => {
                 self.destinations = cluster.underlay_destinations();
+                self.named_ports = policy::NamedPorts::of(&cluster);
                 self.cluster = Some(cluster);
                 self.resolve_node_name();
                 self.update_service_networks();
@@ -162,6 +166,8 @@ impl State {
                 }
                 self.update_service_networks();
             }
+            Event::Policies(changes) => self.apply_policy_changes(changes),
+            Event::Pods(changes) => self.apply_pod_changes(changes),
             Event::SourceFailed(error) => self.source_error = Some(error),
             Event::Underlay(underlay) => {
                 self.underlay = Some(underlay);

@@ -62,8 +62,8 @@ fn sender() -> Kernel {
     let mut kernel = node(OUTER_SRC, DEVICE_MAC);
     kernel.set_port(&port(&[prefix(NOBODY.v4, 32), prefix(NOBODY.v6, 128)], Port::DIRECT));
     for version in [4, 6] {
- set_deadline(&mut kernel, version, u64::MAX);
-}
+        set_deadline(&mut kernel, version, u64::MAX);
+    }
     kernel
 }
 

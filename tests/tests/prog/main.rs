@@ -23,6 +23,7 @@ mod nd;
 mod nd_spoofing;
 mod object;
 mod pods;
+mod policy;
 mod probe;
 mod random;
 mod reasons;

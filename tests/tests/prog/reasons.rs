@@ -3,7 +3,7 @@
 use overlay_common::DropReason;
 
 /// The sources of these tests that run frames.
-const SOURCES: [&str; 24] = [
+const SOURCES: [&str; 25] = [
     include_str!("anchor.rs"),
     include_str!("arp.rs"),
     include_str!("connections.rs"),
@@ -18,6 +18,7 @@ const SOURCES: [&str; 24] = [
     include_str!("nd.rs"),
     include_str!("nd_spoofing.rs"),
     include_str!("object.rs"),
+    include_str!("policy.rs"),
     include_str!("router.rs"),
     include_str!("services.rs"),
     include_str!("size.rs"),

@@ -87,6 +87,8 @@ impl Endpoints {
             }
             Event::Cluster(after) => differing(before, after),
             Event::Services(_)
+            | Event::Policies(_)
+            | Event::Pods(_)
             | Event::SourceFailed(_)
             | Event::Underlay(_)
             | Event::PortUp { .. }

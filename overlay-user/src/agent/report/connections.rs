@@ -175,6 +175,7 @@ impl From<Kind> for ConnectionKind {
         match kind {
             Kind::Service => Self::Service,
             Kind::ReturnPath => Self::ReturnPath,
+            Kind::Policy => Self::Policy,
             Kind::Direct => Self::Direct,
         }
     }

@@ -31,8 +31,8 @@ impl Agent {
         log(&event, &self.state);
         self.health.record_event(self.state.cluster(), &event);
         let moved = self.endpoints.find_moves(&event, &self.state);
-        let affects_host =
-            self.engine.capabilities().pod_network.is_some() && !matches!(event, Event::Endpoints(_));
+        let affects_host = self.engine.capabilities().pod_network.is_some()
+            && !matches!(event, Event::Endpoints(_) | Event::Policies(_) | Event::Pods(_));
         self.apply_event(event).await;
         if affects_host {
             self.sync_host_routes().await;
@@ -41,9 +41,9 @@ impl Agent {
         announce_moves(&moved, &self.state, &mut self.reconciler.datapath);
     }
 
-    /// Endpoint and service changes update only their own entries. Anything else causes a full sync.
+    /// Changes of endpoints, services, policies and pods update only their own entries. Anything else causes a full sync.
     async fn apply_event(&mut self, event: Event) {
-        if matches!(event, Event::Endpoints(_) | Event::Services(_)) {
+        if matches!(event, Event::Endpoints(_) | Event::Services(_) | Event::Policies(_) | Event::Pods(_)) {
             let is_local = matches!(&event, Event::Endpoints(changes) if changes.keys().any(|id| self.state.bound(id).is_some()));
             let _retried_by_audit = self.reconciler.apply(&mut self.state, event);
             if is_local {
@@ -146,6 +146,8 @@ pub(super) fn log(event: &Event, state: &State) {
         ),
         Event::Endpoints(changes) => tracing::debug!(endpoints = changes.len(), "endpoints changed"),
         Event::Services(changes) => tracing::debug!(services = changes.len(), "services changed"),
+        Event::Policies(changes) => tracing::info!(policies = changes.len(), "policies changed"),
+        Event::Pods(changes) => tracing::debug!(addresses = changes.len(), "pods changed"),
         Event::SourceFailed(error) if state.cluster().is_none() => tracing::error!("{error}"),
         Event::SourceFailed(error) => tracing::error!("{error}; the last good state stays"),
         Event::Underlay(_) | Event::PortUp { .. } | Event::PortDown { .. } => {}

@@ -11,6 +11,7 @@ use crate::{
     },
     kernel::datapath::Datapath as _,
     problem::{Problem, ProblemCode, Severity},
+    tables::policy::counters,
 };
 
 impl Agent {
@@ -23,8 +24,11 @@ impl Agent {
         let problems = self.problems();
         let state = &self.state;
         let (underlay, error, cluster) = (state.underlay(), state.source_error(), state.cluster());
-        let own_notes =
-            report::subnet_notes(state).chain(state.direct_notes()).chain(self.engine.note()).map(Into::into);
+        let own_notes = report::subnet_notes(state)
+            .chain(state.direct_notes())
+            .chain(state.policy_notes())
+            .chain(self.engine.note())
+            .map(Into::into);
         Ok(Status {
             state: if problems.is_empty() { Health::Healthy } else { Health::Degraded },
             node: StatusNode {
@@ -120,6 +124,17 @@ impl Agent {
         match self.reconciler.datapath.connections().usage() {
             Ok(usage) => self.health.check_connections(usage),
             Err(error) => tracing::warn!(%error, "cannot read the fill of the connection table"),
+        }
+    }
+
+    /// Deletes the counters of the rules that no policy has any more.
+    pub(super) fn remove_rule_hits(&mut self) {
+        let Some(cluster) = self.state.cluster() else { return };
+        let all =
+            || cluster.policies.iter().flat_map(|(name, policy)| counters(name, policy)).map(|(.., id)| id);
+        let known = std::cell::LazyCell::new(|| all().collect::<std::collections::BTreeSet<_>>());
+        if let Err(error) = self.reconciler.datapath.retain_rule_hits(|counter| known.contains(&counter)) {
+            tracing::warn!(%error, "cannot delete the counters of former policy rules");
         }
     }
 

@@ -138,4 +138,6 @@ pub enum ConnectionKind {
     ReturnPath,
     /// It is addressed to a backend directly, and got another source port because a flow to a VIP has its tuple.
     Direct,
+    /// A local endpoint's policy allows it.
+    Policy,
 }

@@ -26,7 +26,7 @@ impl BackendIdentity {
     }
 
     /// Whether an endpoint that has the backend's address is the backend.
-    pub(super) fn matches(self, endpoint: &Endpoint) -> bool {
+    pub(in crate::cluster) fn matches(self, endpoint: &Endpoint) -> bool {
         endpoint.instance == self.instance || endpoint.name.as_deref().is_some_and(|name| self.is_named(name))
     }
 }

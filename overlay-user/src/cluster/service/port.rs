@@ -2,6 +2,8 @@
 
 use std::{fmt, str::FromStr};
 
+use overlay_common::header::protocol;
+
 use super::{Protocol, ServicePort};
 use crate::util::{
     document::{DocumentError, Value},
@@ -60,6 +62,17 @@ impl fmt::Display for ServicePort {
         match self.protocol {
             Protocol::Tcp => Ok(()),
             Protocol::Udp | Protocol::Sctp => write!(f, "/{}", self.protocol),
+        }
+    }
+}
+
+impl Protocol {
+    /// Its IP protocol number.
+    pub const fn number(self) -> u8 {
+        match self {
+            Self::Tcp => protocol::TCP,
+            Self::Udp => protocol::UDP,
+            Self::Sctp => protocol::SCTP,
         }
     }
 }

@@ -29,6 +29,7 @@ mod multicast;
 mod netkit;
 mod nets;
 mod pins;
+mod policy;
 mod published;
 mod read;
 mod routes;
@@ -148,6 +149,8 @@ impl Bpf {
         let maps = Maps::open(&pins.maps(stage.maps()))?;
         if !options.beside_agent {
             maps.connections.configure(&options.connections)?;
+            // The previous agent may have died right after it changed a policy.
+            maps.connections.recheck()?;
         }
         hooks::sweep(&pins)?;
         let (migration, freed) = ((!is_shared).then(Migration::default), Freed::default());
@@ -373,6 +376,8 @@ impl Datapath for Bpf {
             tracing::info!(abi = ABI_VERSION, "tables and programs of this version are active");
         }
         self.stage = Stage::Committed;
+        // The previous programs may have judged connections by other rules.
+        self.maps.connections.recheck()?;
         self.start_sweeper()
     }
 }

@@ -98,6 +98,8 @@ pub enum Kind {
     ReturnPath,
     /// It is addressed to a backend directly, and got another source port because a flow to a VIP has its tuple.
     Direct,
+    /// A local endpoint's policy allows it.
+    Policy,
 }
 
 /// The state of a connection.

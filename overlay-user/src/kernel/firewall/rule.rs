@@ -148,11 +148,7 @@ impl Rule {
 
     /// Matches the protocol and destination port.
     pub(super) fn port(self, protocol: Protocol, port: u16) -> Self {
-        let number = match protocol {
-            Protocol::Tcp => protocol::TCP,
-            Protocol::Udp => protocol::UDP,
-            Protocol::Sctp => protocol::SCTP,
-        };
+        let number = protocol.number();
         self.meta(MetaKey::L4Proto)
             .compare(Operator::Equal, [number])
             .payload(TRANSPORT_HEADER, 2, 2)

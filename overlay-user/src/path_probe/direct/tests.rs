@@ -20,7 +20,8 @@ impl Simulation {
             dst_mac: MacAddr::ZERO,
             src: ip(1),
             dst: ip(2),
-            length: 1450, replier: ip(3),
+            length: 1450,
+            replier: ip(3),
         };
         let path = |number| (DirectPath { vtep: ip(number), vni: Vni::FIRST, is_v6: false }, sample);
         let mut paths = DirectPaths::default();

@@ -31,7 +31,13 @@ fn next_hop() -> impl Strategy<Value = Option<NextHop>> {
 
 fn fdb_entry(number: u8, encrypted: bool) -> FdbEntry {
     let at = match number {
-        0 => FdbTarget::Local { ifindex: Ifindex(10), forwards: false, host: false, published: encrypted },
+        0 => FdbTarget::Local {
+            ifindex: Ifindex(10),
+            forwards: false,
+            host: false,
+            published: encrypted,
+            policy: false,
+        },
         4 => FdbTarget::Service { named: encrypted },
         remote => FdbTarget::Remote { vtep: vtep(remote), encrypted },
     };
@@ -53,6 +59,7 @@ fn port(number: u32, source: u8) -> Port {
         external_clients: false,
         egress: false,
         direct: false,
+        policy: crate::tables::policy::PortPolicy::default(),
         host_end: None,
     }
 }
@@ -244,6 +251,8 @@ proptest! {
                 Op::DelNeigh(vni, ip) => prop_assert!(!desired.neigh.contains_key(&(vni, ip))),
                 Op::DelVip(vni, ip) => prop_assert!(!desired.vips.contains_key(&(vni, ip))),
                 Op::DelPublished(at) => prop_assert!(!desired.published.contains_key(&at)),
+                Op::DelPeer(set, prefix) => prop_assert!(!desired.peers.contains_key(&(set, prefix))),
+                Op::DelRules(list) => prop_assert!(!desired.rules.contains_key(&list)),
                 Op::DelRoute(vni, subnet) => prop_assert!(!desired.routes.contains_key(&(vni, subnet))),
                 Op::DelPort(ifindex) => prop_assert!(!desired.ports.contains_key(&ifindex)),
                 Op::Detach(hook) => prop_assert!(!desired.hooks.contains(&hook)),
@@ -254,7 +263,7 @@ proptest! {
                     prop_assert!(!desired.listeners.contains_key(&(vni, group, listener)));
                 }
                 Op::SetListener(..) | Op::SetNode(_) | Op::SetNet(..) | Op::SetVtep(..) | Op::AddMember(..) | Op::SetNeigh(..)
-                | Op::SetFdb(..) | Op::SetVip(..) | Op::SetRoute(..) | Op::SetPort(..) | Op::SetPublished(..)
+                | Op::SetFdb(..) | Op::SetVip(..) | Op::SetRoute(..) | Op::SetPeer(..) | Op::SetRules(..) | Op::SetPort(..) | Op::SetPublished(..)
                 | Op::Attach(_) => {}
             }
         }

@@ -5,12 +5,13 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni, map::MAX_UPLINKS};
 
-use super::{HostSide, Naming, State};
+use super::{HostSide, Naming, State, policy::Scope};
 use crate::{
     cluster::{Cluster, Endpoint, EndpointId, Network, Node, NodeKind, Service, ServiceId, vip_mac},
     tables::{
         DerivedIps, FdbEntry, FdbTarget, Hook, Ifindex, Net, NodeEntry, Port, Program, Tables, Vip, Vtep,
         event::{Framing, NextHop, PortPeer, Underlay},
+        policy::PortPolicy,
     },
 };
 
@@ -46,6 +47,7 @@ impl State {
         self.add_ingress_routes(&mut tables, cluster);
         self.add_xdp_ports(&mut tables, underlay);
         self.add_listeners(&mut tables, cluster, underlay, |_| true);
+        self.add_policies(&mut tables, cluster, &Scope::Everything);
         Some(tables)
     }
 
@@ -81,7 +83,7 @@ impl State {
                     || host && published
                     || !endpoint.allowed_ips.is_empty()
                     || !endpoint.allowed_macs.is_empty();
-                let target = FdbTarget::Local { ifindex, forwards, host, published };
+                let target = FdbTarget::Local { ifindex, forwards, host, published, policy: false };
                 fdb_entries.extend(tables.add_addresses(
                     network,
                     endpoint,
@@ -277,6 +279,7 @@ impl Tables {
             external_clients,
             egress,
             direct,
+            policy: PortPolicy::default(),
             host_end,
         };
         self.ports.insert(ifindex, port);

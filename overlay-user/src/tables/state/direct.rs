@@ -160,7 +160,8 @@ impl State {
 
     /// The paths to probe: those with an endpoint at each end.
     pub fn direct_paths(&self) -> BTreeMap<DirectPath, SamplePacket> {
-        let (Some(cluster), Some(underlay), true) = (self.cluster(), self.underlay(), self.has_direct()) else {
+        let (Some(cluster), Some(underlay), true) = (self.cluster(), self.underlay(), self.has_direct())
+        else {
             return BTreeMap::new();
         };
         let (own, mtu) = (underlay.vteps, self.inner_mtu().unwrap_or(u16::MAX));
@@ -181,7 +182,14 @@ impl State {
             let is_v4 = node.vteps.destination_for(&own)?.is_ipv4();
             let replier = node.vteps.iter().find(|vtep| vtep.is_ipv4() == is_v4)?;
             let (vtep, hop, dst_mac) = self.direct_hop(node).ok()?;
-            let sample = SamplePacket { src_mac: hop.source_mac, dst_mac, src, dst, length: hop.inner_mtu.min(mtu), replier };
+            let sample = SamplePacket {
+                src_mac: hop.source_mac,
+                dst_mac,
+                src,
+                dst,
+                length: hop.inner_mtu.min(mtu),
+                replier,
+            };
             Some((DirectPath { vtep, vni, is_v6 }, sample))
         };
         addresses.iter().filter_map(path).collect()

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arcstr::ArcStr;
 
-use super::{State, pod_cidrs::sharing_services};
+use super::{State, pod_cidrs::sharing_services, policy::Scope};
 use crate::{
     cluster::{Cluster, Endpoint, EndpointChanges, EndpointId, ServiceChanges, ServiceId},
     tables::{
@@ -26,6 +26,14 @@ pub struct Touched {
     services: BTreeSet<ServiceId>,
     /// Networks whose ports or members may change.
     networks: BTreeSet<ArcStr>,
+    policy: Scope,
+}
+
+impl Touched {
+    /// Some local endpoints, and a part of the policy tables.
+    pub(super) fn policy(ids: BTreeSet<EndpointId>, policy: Scope) -> Self {
+        Self { ids, policy, ..Self::default() }
+    }
 }
 
 impl State {
@@ -33,7 +41,7 @@ impl State {
     pub fn touched(&self, event: &Event) -> Option<Touched> {
         let touched = |ids: BTreeSet<EndpointId>| {
             let networks = ids.iter().map(|id| id.network().into()).collect();
-            Touched { ids, networks, ..Touched::default() }
+            Touched { policy: self.policy_scope(&ids, true), ids, networks, ..Touched::default() }
         };
         let is_host = |id| self.ports.get(id).is_some_and(|side| side.peer.is_host());
         match event {
@@ -46,6 +54,8 @@ impl State {
             }
             Event::PortDown { id } => Some(touched([id.clone()].into())),
             Event::Services(changes) => self.touched_by_services(changes),
+            Event::Policies(_) => Some(self.touched_by_policies()),
+            Event::Pods(changes) => self.touched_by_pods(changes),
             Event::PortUp { peer: PortPeer::Host { .. }, .. }
             | Event::Cluster(_)
             | Event::SourceFailed(_)
@@ -69,8 +79,10 @@ impl State {
         let routed = own.iter().flat_map(|(network, node)| {
             self.routed(network).map(|other| (ArcStr::from(other), node.clone()))
         });
+        let ids = changes.keys().cloned().collect();
         Touched {
-            ids: changes.keys().cloned().collect(),
+            policy: self.policy_scope(&ids, false),
+            ids,
             networks: changed.chain(with_allowed_ips).collect(),
             members: routed.chain(own.iter().cloned()).collect(),
             services: BTreeSet::new(),
@@ -79,7 +91,9 @@ impl State {
 
     /// Returns `None` if a network gains its first service or loses its last, because that changes all its FDB entries.
     fn touched_by_services(&self, changes: &ServiceChanges) -> Option<Touched> {
-        let services = &self.cluster()?.services;
+        // Outside a pod network, policies may select the backends of a service.
+        let services =
+            &self.cluster().filter(|cluster| !self.has_policies() || !cluster.pod_cidrs.is_empty())?.services;
         let stays = |network: &str| {
             let before = services.keys().filter(|id| id.network() == network);
             self.with_services.contains(network)
@@ -119,11 +133,12 @@ impl State {
         if !touched.networks.is_empty() {
             self.add_listeners(&mut tables, cluster, underlay, |network| touched.networks.contains(network));
         }
+        self.add_policies(&mut tables, cluster, &touched.policy);
         Some(tables)
     }
 
     /// The networks that have a route to this one.
-    fn routed<'n>(&'n self, network: &'n str) -> impl Iterator<Item = &'n str> {
+    pub(super) fn routed<'n>(&'n self, network: &'n str) -> impl Iterator<Item = &'n str> {
         let routes = self.cluster().into_iter().flat_map(|cluster| &cluster.routes);
         routes.filter_map(move |route| route.other(network))
     }

@@ -25,6 +25,7 @@ impl State {
         problems.extend(self.networks().filter_map(|network| self.mtu_too_small(network)));
         problems.extend(self.networks().filter_map(unsupported));
         problems.extend(self.networks().filter_map(no_gateway));
+        problems.extend(self.too_many_rules());
         problems.extend(self.not_encrypted());
         problems.extend(self.revoked());
         problems.extend(self.wrong_key());

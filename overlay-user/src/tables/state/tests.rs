@@ -129,14 +129,26 @@ fn a_local_endpoint_has_entries_only_while_bound() {
     let tables = state.tables().expect("tables");
     assert_eq!(
         tables.fdb[&(blue(), mac)].target,
-        FdbTarget::Local { ifindex: Ifindex(10), forwards: true, host: false, published: false }
+        FdbTarget::Local {
+            ifindex: Ifindex(10),
+            forwards: true,
+            host: false,
+            published: false,
+            policy: false
+        }
     );
     assert_eq!(derived_ips(&tables, mac), [ip("10.1.0.1"), ip("fe80::42:aff:fe01:1")]);
     assert_eq!(tables.neigh[&(blue(), ip("fd00:1::1"))], mac);
     let extra = MacAddr::new([2, 0, 0, 0, 0, 7]);
     assert_eq!(
         tables.fdb[&(blue(), extra)].target,
-        FdbTarget::Local { ifindex: Ifindex(10), forwards: true, host: false, published: false }
+        FdbTarget::Local {
+            ifindex: Ifindex(10),
+            forwards: true,
+            host: false,
+            published: false,
+            policy: false
+        }
     );
     assert_eq!(
         derived_ips(&tables, extra),

@@ -6,13 +6,18 @@ use ipnet::{IpNet, Ipv4Net};
 use overlay_common::{
     Ip16, MacAddr, Vni,
     map::{self, Prefix, Slice},
+    policy::Lists,
     vxlan,
 };
 
 use super::errors::unsupported;
 use crate::{
     kernel::datapath::DatapathError,
-    tables::{Anchors, DerivedIps, FdbEntry, FdbTarget, Ifindex, Net, NodeEntry, Port, Vtep, event::NextHop},
+    tables::{
+        Anchors, DerivedIps, FdbEntry, FdbTarget, Ifindex, Net, NodeEntry, Port, Vtep,
+        event::NextHop,
+        policy::{PolicyId, PortPolicy},
+    },
 };
 
 pub(super) fn node(entry: &NodeEntry) -> map::NodeConfig {
@@ -150,6 +155,11 @@ pub(super) fn port(port: &Port, slice: Slice) -> Result<map::Port, DatapathError
         map::Port::new(port.vni, &port.macs, &prefixes, ra | dhcp | external_clients | egress | direct)
             .ok_or_else(|| unsupported("a port with more MAC addresses or prefixes than a port holds"))?;
     value.slice = slice;
+    if port.policy.is_restricted() {
+        let list = |id: Option<PolicyId>| id.map_or(0, |id| id.0);
+        value.policy = Lists { egress: list(port.policy.egress), ingress: list(port.policy.ingress) };
+        value.flags |= map::Port::POLICY;
+    }
     value.host_end = port.host_end.map_or(0, |device| device.0);
     Ok(value)
 }
@@ -157,6 +167,7 @@ pub(super) fn port(port: &Port, slice: Slice) -> Result<map::Port, DatapathError
 /// Decodes a port; `None` if its VNI is invalid, which means that something else wrote it.
 pub(super) fn decode_port(port: &map::Port) -> Option<Port> {
     let (macs, prefixes) = port.allowed();
+    let list = |id| (id != 0).then_some(PolicyId(id));
     Some(Port {
         vni: Vni::new(port.vni()).ok()?,
         macs: macs.collect(),
@@ -166,6 +177,7 @@ pub(super) fn decode_port(port: &map::Port) -> Option<Port> {
         external_clients: port.flags & map::Port::INGRESS != 0,
         egress: port.flags & map::Port::EGRESS != 0,
         direct: port.flags & map::Port::DIRECT != 0,
+        policy: PortPolicy { ingress: list(port.policy.ingress), egress: list(port.policy.egress) },
         host_end: (port.host_end != 0).then_some(Ifindex(port.host_end)),
     })
 }
@@ -187,11 +199,11 @@ fn fdb_target(
     vtep_index: impl Fn(IpAddr) -> Option<u32>,
 ) -> Result<map::Fdb, DatapathError> {
     match *target {
-        FdbTarget::Local { ifindex, forwards, host, published } => {
+        FdbTarget::Local { ifindex, forwards, host, published, policy } => {
             let forwards = if forwards { map::Fdb::FORWARDS } else { 0 };
             let host = if host { map::Fdb::HOST } else { 0 };
             let published = if published { map::Fdb::PUBLISHED } else { 0 };
-            Ok(map::Fdb::local(ifindex.0).with_flags(forwards | host | published))
+            Ok(map::Fdb::local(ifindex.0).with_flags(forwards | host | published).with_policy(policy))
         }
         FdbTarget::Remote { vtep, encrypted } => {
             let vtep_index = vtep_index(vtep).ok_or_else(|| {
@@ -213,6 +225,7 @@ pub(super) fn decode_fdb(fdb: map::Fdb, vtep: impl Fn(u32) -> Option<IpAddr>) ->
             forwards: has(map::Fdb::FORWARDS),
             host: has(map::Fdb::HOST),
             published: has(map::Fdb::PUBLISHED),
+            policy: fdb.has_policy(),
         },
         map::Fdb::SERVICE => FdbTarget::Service { named: fdb.to() == map::Fdb::NAMED },
         map::Fdb::GATEWAY => FdbTarget::Gateway,

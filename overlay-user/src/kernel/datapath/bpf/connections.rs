@@ -166,11 +166,11 @@ impl ConnectionTable {
             (config.max, config.max_external) = (settings.max, settings.max_external);
             config.timeouts = settings.timeouts;
         })?;
-        self.recheck_backends()
+        self.recheck()
     }
 
     /// Makes each flow other than TCP check at its next packet that its backend still serves.
-    pub(super) fn recheck_backends(&self) -> Result<(), DatapathError> {
+    pub(super) fn recheck(&self) -> Result<(), DatapathError> {
         self.maps().update_config(|config| config.generation = config.generation.wrapping_add(1).max(1))
     }
 
@@ -254,15 +254,23 @@ fn decode(key: &ConnectionKey, entry: &map::Connection, timeouts: &Timeouts, now
     } else {
         at(key.dst, key.dst_port)
     };
+    let mut original = [at(key.src, key.src_port), destination];
+    let mut translated = [at(entry.src, entry.src_port), at(entry.dst, entry.dst_port)];
+    if entry.has(map::Connection::ACCEPTED) {
+        original.reverse();
+        translated.reverse();
+    }
     Connection {
         port: Ifindex(port_of(key, entry)),
         protocol: key.protocol,
-        original: [at(key.src, key.src_port), destination],
-        translated: [at(entry.src, entry.src_port), at(entry.dst, entry.dst_port)],
+        original,
+        translated,
         kind: if entry.has(map::Connection::SERVICE) {
             Kind::Service
         } else if entry.has(map::Connection::RETURN_PATH) {
             Kind::ReturnPath
+        } else if entry.has(map::Connection::POLICY) {
+            Kind::Policy
         } else {
             Kind::Direct
         },

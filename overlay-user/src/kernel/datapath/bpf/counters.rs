@@ -11,6 +11,7 @@ use overlay_common::map::DropKey;
 use super::{
     errors::{full_or_failed, on_map, refused},
     maps::{ANY, Maps, open, sum},
+    policy::HITS,
     services::FLOW_COUNTS,
 };
 use crate::kernel::datapath::DatapathError;
@@ -34,6 +35,9 @@ impl CounterCopy {
         if let Ok(drops) = open(from, "DROPS", Map::PerCpuHashMap) {
             let is_kept = |key: &DropKey| key.vni == 0 || to.known_nets.contains_key(&key.vni);
             self.add("DROPS", &drops, &mut to.drops, is_kept)?;
+        }
+        if let Ok(hits) = open(from, HITS, Map::PerCpuHashMap) {
+            self.add(HITS, &hits, &mut to.policy.hits, |_| true)?;
         }
         let open = |name| open(from, name, Map::PerCpuHashMap);
         if let Ok(flows) = open(FLOW_COUNTS).or_else(|_| open(FORMER_FLOW_COUNTS)) {

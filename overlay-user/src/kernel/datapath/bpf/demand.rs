@@ -61,6 +61,7 @@ impl Maps {
                     add("SERVING", vip.size());
                 }
                 Op::SetListener(..) => add("MCAST_GROUPS", 1),
+                Op::SetRules(_, rules) => add("RULES", rules.len()),
                 _ => {}
             }
         }

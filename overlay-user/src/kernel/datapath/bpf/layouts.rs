@@ -13,6 +13,7 @@ use overlay_common::{
         MAX_VIPS, MAX_VTEPS, MemberKey, Neigh, NeighKey, PORT_SLOTS, PortTracking, RouteKey,
         SNOOP_RING_BYTES, Serving, ServingKey, VipKey,
     },
+    policy::{MAX_PEERS, MAX_RULE_COUNTERS, MAX_RULES, PeerKey, Rule, RuleKey},
     vxlan,
 };
 
@@ -104,6 +105,7 @@ pub(super) const LAYOUTS: &[Layout] = &[
     ),
     Layout("NEIGH", MapType::Hash, size_of::<NeighKey>(), size_of::<Neigh>(), grows(4096, MAX_ENDPOINTS)),
     Layout("NETS", MapType::Hash, 4, size_of::<map::Net>(), grows(256, MAX_NETS)),
+    Layout("PEERS", MapType::LpmTrie, 4 + size_of::<PeerKey>(), 4, Fixed(MAX_PEERS)),
     Layout("PORTS", MapType::Hash, 4, size_of::<map::Port>(), Fixed(MAX_PORTS)),
     // The key of a trie starts with the prefix length.
     Layout(
@@ -114,6 +116,8 @@ pub(super) const LAYOUTS: &[Layout] = &[
         Fixed(map::MAX_PUBLISHED),
     ),
     Layout("ROUTES", MapType::LpmTrie, 4 + size_of::<RouteKey>(), size_of::<map::Route>(), Fixed(MAX_ROUTES)),
+    Layout("RULES", MapType::Hash, size_of::<RuleKey>(), size_of::<Rule>(), grows(4096, MAX_RULES)),
+    Layout("RULE_HITS", MapType::PerCpuHash, 8, 8, Fixed(MAX_RULE_COUNTERS)),
     Layout("SERVING", MapType::Hash, size_of::<ServingKey>(), size_of::<Serving>(), grows(4096, MAX_SERVING)),
     Layout("VIPS", MapType::Hash, size_of::<VipKey>(), size_of::<map::Vip>(), grows(1024, MAX_VIPS)),
     Layout("VTEPS", MapType::Array, 4, size_of::<vxlan::Vtep>(), grows(256, MAX_VTEPS)),
@@ -143,7 +147,7 @@ impl Layout {
             "VIPS" => abi >= 8,
             "ROUTES" => abi >= 9,
             "MULTIPATH" => abi >= 14,
-            "DIRECT_PATHS" | "PUBLISHED" => abi >= 15,
+            "PEERS" | "RULES" | "RULE_HITS" | "DIRECT_PATHS" | "PUBLISHED" => abi >= 15,
             "CONFIG" | "COUNTERS" | "DROPS" | "FDB" | "MEMBERS" | "NEIGH" | "NETS" | "PORTS" | "VTEPS" => {
                 true
             }

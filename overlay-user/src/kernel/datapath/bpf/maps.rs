@@ -25,6 +25,7 @@ use super::{
     direct::DirectPaths,
     errors::{full_or_failed, on_map, refused},
     multicast::Groups,
+    policy::PolicyMaps,
     published::PublishedMap,
     routes::Routes,
     services::Services,
@@ -59,6 +60,7 @@ pub(super) struct Maps {
     pub(super) groups: Groups,
     pub(super) capacities: Capacities,
     pub(super) direct_paths: DirectPaths,
+    pub(super) policy: PolicyMaps,
     /// This node as it was last written.
     pub(super) known_node: Option<NodeEntry>,
     /// The networks as they were last written.
@@ -95,6 +97,7 @@ impl Maps {
             groups: Groups::new(open(dir, "MCAST_GROUPS", Map::HashMap)?),
             capacities: Capacities::read(dir)?,
             direct_paths: DirectPaths::open(dir)?,
+            policy: PolicyMaps::open(dir)?,
             known_node: None,
             known_nets: BTreeMap::new(),
             slices: Slices::default(),
@@ -165,12 +168,23 @@ impl Maps {
             Op::DelFdb(vni, mac) => self.delete_fdb_entry(*vni, *mac),
             Op::SetPort(ifindex, port) => {
                 let slice = self.net(port.vni)?.slice;
-                put(&mut self.ports, "PORTS", ifindex.0, codec::port(port, slice)?)
+                put(&mut self.ports, "PORTS", ifindex.0, codec::port(port, slice)?)?;
+                if port.policy.is_restricted() { self.connections.recheck() } else { Ok(()) }
             }
             Op::DelPort(ifindex) => {
                 remove(&mut self.ports, "PORTS", ifindex.0)?;
                 self.untrack(*ifindex)
             }
+            Op::SetPeer(set, prefix, is_member) => {
+                self.policy.set_peer(*set, *prefix, *is_member).and_then(|()| self.connections.recheck())
+            }
+            Op::DelPeer(set, prefix) => {
+                self.policy.delete_peer(*set, *prefix).and_then(|()| self.connections.recheck())
+            }
+            Op::SetRules(list, rules) => {
+                self.policy.set_rules(*list, rules).and_then(|()| self.connections.recheck())
+            }
+            Op::DelRules(list) => self.policy.delete_rules(*list),
             Op::SetVip(vni, ip, vip) => self.set_vip(*vni, *ip, vip),
             Op::DelVip(vni, ip) => self.delete_vip(*vni, *ip),
             Op::SetRoute(vni, subnet, route) => self.set_route(*vni, *subnet, *route),

@@ -49,6 +49,7 @@ impl Maps {
         let mut unreadable = Vec::new();
         let mut tables = self.read_small(&mut unreadable)?;
         tables.vips = self.services.read(&mut unreadable)?;
+        tables.peers = self.policy.read_peers()?;
         for (key, neigh) in entries(&self.neigh, "NEIGH")? {
             match decode_neigh(key, neigh) {
                 Some((key, mac)) => _ = tables.neigh.insert(key, mac),
@@ -110,6 +111,7 @@ impl Maps {
         }
         tables.published = self.read_published(unreadable)?;
         tables.routes = self.read_routes(unreadable)?;
+        tables.rules = self.policy.read_rules()?;
         tables.listeners = self.read_listeners(unreadable)?;
         for (ifindex, port) in entries(&self.ports, "PORTS")? {
             let decoded = codec::decode_port(&port);

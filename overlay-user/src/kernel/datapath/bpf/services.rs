@@ -58,7 +58,7 @@ impl Maps {
 
     fn replace_vip(&mut self, vni: Vni, ip: IpAddr, now: Vec<Entry>) -> Result<(), DatapathError> {
         let result = self.services.replace(vni.get(), ip, now);
-        self.connections.recheck_backends().and(result)
+        self.connections.recheck().and(result)
     }
 }
 

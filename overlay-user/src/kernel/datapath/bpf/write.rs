@@ -57,6 +57,10 @@ impl Bpf {
             | Op::DelVip(..)
             | Op::SetPublished(..)
             | Op::DelPublished(_)
+            | Op::SetPeer(..)
+            | Op::DelPeer(..)
+            | Op::SetRules(..)
+            | Op::DelRules(_)
             | Op::Attach(_)
             | Op::Detach(_) => (None, None),
         };

@@ -137,7 +137,7 @@ impl Pass<'_> {
         entry: &Connection,
     ) -> Result<(), DatapathError> {
         let is_reply = entry.has(Connection::REPLY);
-        let has_port = self.has_port(port_of(key, entry));
+        let has_port = self.has_port(port_of(key, entry)) && !self.has_lost_policy(key, entry);
         self.has_bypass |=
             key.ifindex == ConnectionKey::NO_PORT && !entry.is_expired(key.protocol, &self.timeouts, now());
         // A lookup and a deletion are not atomic, and a new connection may reuse the tuple of a closed one in between. An
@@ -162,6 +162,12 @@ impl Pass<'_> {
             self.kept[entry.class()] += 1;
         }
         Ok(())
+    }
+
+    /// Whether the entry is a verdict of a policy that its port no longer has. Nothing would see its connection end.
+    fn has_lost_policy(&self, key: &ConnectionKey, entry: &Connection) -> bool {
+        entry.has(Connection::POLICY)
+            && self.ports.get(&key.ifindex, 0).is_ok_and(|port| port.flags & Port::POLICY == 0)
     }
 
     fn has_port(&mut self, ifindex: u32) -> bool {

@@ -8,7 +8,6 @@ use std::{
 use overlay_common::{
     MacAddr, Vni,
     conntrack::Seconds,
-    header::protocol,
     map::{self, Backend, BackendKey, Serving, ServingKey, VipKey},
 };
 
@@ -69,7 +68,9 @@ fn address(backend: &Backend) -> SocketAddr {
 
 /// Encodes a VIP, in the order in which new entries must be written.
 pub(super) fn encode(vni: Vni, ip: IpAddr, vip: &Vip) -> Vec<Entry> {
-    let key = |protocol, port: u16| VipKey::new(vni.get(), ip.into(), number(protocol), port.to_be_bytes());
+    let key = |protocol: Protocol, port: u16| {
+        VipKey::new(vni.get(), ip.into(), protocol.number(), port.to_be_bytes())
+    };
     let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
     let count = vip.backends.len() as u32;
     let all = Entry::new(
@@ -110,7 +111,7 @@ pub(super) fn decode(vni: Vni, ip: IpAddr, entries: &[Entry]) -> Option<Vip> {
             continue;
         }
         let known = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
-        let protocol = known.into_iter().find(|known| number(*known) == key.protocol)?;
+        let protocol = known.into_iter().find(|known| known.number() == key.protocol)?;
         let port = u16::from_be_bytes(key.port);
         if value.has(map::Vip::OWN_BACKENDS) {
             let (clients, _) = CLIENTS.into_iter().find(|(_, number)| *number == key.clients)?;
@@ -132,14 +133,6 @@ pub(super) fn decode(vni: Vni, ip: IpAddr, entries: &[Entry]) -> Option<Vip> {
     vip.ports.sort_unstable();
     let encoded = encode(vni, ip, &vip);
     (encoded.len() == entries.len() && encoded.iter().all(|entry| entries.contains(entry))).then_some(vip)
-}
-
-const fn number(protocol: Protocol) -> u8 {
-    match protocol {
-        Protocol::Tcp => protocol::TCP,
-        Protocol::Udp => protocol::UDP,
-        Protocol::Sctp => protocol::SCTP,
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,150 @@
+//! Network policies, as every front end expresses them.
+//!
+//! For each direction of an endpoint, the denies of all policies that select it come first, then their allows. Anything
+//! else is denied if one of them has a list of allows, and is otherwise allowed.
+
+mod file;
+mod selector;
+mod syntax;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, fmt, net::IpAddr, ops::RangeInclusive, sync::Arc};
+
+use arcstr::ArcStr;
+use ipnet::IpNet;
+
+pub(super) use self::file::read_all;
+pub use self::{
+    selector::{Labels, Pod, PodSelector, Requirement, Selector, stack_label},
+    syntax::{InvalidPolicy, PolicyText},
+};
+use super::Protocol;
+
+/// The new value of each changed policy; `None` if it was deleted.
+pub type PolicyChanges = BTreeMap<String, Option<Policy>>;
+/// The new owner of each changed pod address; `None` if it has none.
+pub type PodChanges = BTreeMap<IpAddr, Option<Arc<Pod>>>;
+
+/// The rules for some endpoints of a network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// The name of the network.
+    pub network: String,
+    /// The endpoints that it applies to. It never applies to a host's own.
+    pub subjects: Selector,
+    /// The rules for connections to them.
+    pub ingress: Rules,
+    /// The rules for connections that they open.
+    pub egress: Rules,
+    /// Whether its denials are only counted. It then also allows nothing that another policy denies.
+    pub audit: bool,
+}
+
+/// The side of an endpoint that rules apply to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Direction {
+    /// Connections to the endpoint.
+    Ingress,
+    /// Connections that the endpoint opens.
+    Egress,
+}
+
+impl fmt::Display for Direction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ingress => "ingress",
+            Self::Egress => "egress",
+        })
+    }
+}
+
+/// The rules of one direction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// What is denied whatever any policy allows.
+    pub deny: Vec<Rule>,
+    /// What is allowed. Even an empty list makes deny the default.
+    pub allow: Option<Vec<Rule>>,
+}
+
+/// Some traffic with a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The other side of the connection.
+    pub peer: Peer,
+    /// The destination ports; empty for all traffic.
+    pub ports: Vec<Ports>,
+    /// How listings show the rule.
+    pub text: String,
+}
+
+/// The other side of a connection.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Peer {
+    /// Everything.
+    Any,
+    /// Endpoints of the policy's network or of a network routed to it, or pods.
+    Endpoints(Selector),
+    /// The addresses of a prefix, without those of the exceptions.
+    Block {
+        /// The prefix.
+        cidr: IpNet,
+        /// Smaller prefixes within it.
+        except: Vec<IpNet>,
+    },
+    /// The nodes' addresses on the underlay and in the network.
+    Nodes,
+    /// The addresses that belong to neither a node nor those networks.
+    Outside,
+}
+
+/// The destination of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ports {
+    /// A range of ports.
+    Range(Protocol, RangeInclusive<u16>),
+    /// The port that the destination pod has under this name.
+    Named(Protocol, ArcStr),
+    /// ICMP and ICMPv6.
+    Icmp,
+}
+
+impl Policy {
+    /// A policy that denies all traffic of some endpoints.
+    pub fn isolating(network: &str, subjects: Selector) -> Self {
+        let closed = || {
+            let all = Rule { peer: Peer::Any, ports: Vec::new(), text: "any".to_owned() };
+            Rules { deny: vec![all], allow: None }
+        };
+        Self { network: network.to_owned(), subjects, ingress: closed(), egress: closed(), audit: false }
+    }
+
+    /// The rules of a direction.
+    pub const fn rules(&self, direction: Direction) -> &Rules {
+        match direction {
+            Direction::Ingress => &self.ingress,
+            Direction::Egress => &self.egress,
+        }
+    }
+
+    /// The selectors of its subjects and of its peers.
+    pub fn selectors(&self) -> impl Iterator<Item = &Selector> {
+        let rules = [&self.ingress, &self.egress].into_iter().flat_map(Rules::iter);
+        let peers =
+            rules.filter_map(|rule| if let Peer::Endpoints(peers) = &rule.peer { Some(peers) } else { None });
+        std::iter::once(&self.subjects).chain(peers)
+    }
+}
+
+impl Rules {
+    /// Whether they restrict nothing.
+    pub const fn is_empty(&self) -> bool {
+        self.deny.is_empty() && self.allow.is_none()
+    }
+
+    /// The denies and the allows.
+    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.deny.iter().chain(self.allow.iter().flatten())
+    }
+}

@@ -1,0 +1,165 @@
+//! Selects endpoints and pods.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
+
+use arcstr::ArcStr;
+
+use crate::cluster::{Cluster, Endpoint, Protocol, ServiceId, host_name};
+
+/// The labels of a pod or a namespace.
+pub type Labels = BTreeMap<ArcStr, ArcStr>;
+
+/// What policies need to know of a pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pod {
+    /// The name of its namespace.
+    pub namespace: ArcStr,
+    /// The labels of its namespace.
+    pub namespace_labels: Arc<Labels>,
+    /// Its labels.
+    pub labels: Arc<Labels>,
+    /// Its containers' named ports.
+    pub ports: Vec<(ArcStr, Protocol, u16)>,
+}
+
+/// Some endpoints or pods.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Selector {
+    /// The tasks of a Swarm service, or the backends of one of our services.
+    Service(String),
+    /// The tasks of a Swarm stack.
+    Stack(String),
+    /// The endpoints with a label.
+    Label(String),
+    /// The endpoints with a name.
+    Endpoint(String),
+    /// The endpoints of a network, by its name or label.
+    Network(String),
+    /// The pods that match.
+    Pods(PodSelector),
+    /// The endpoints whose container is not known yet: those without a name, or in a pod network without a pod.
+    Unidentified,
+}
+
+/// The pods that meet all conditions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct PodSelector {
+    /// Their namespace; `None` for any.
+    pub namespace: Option<ArcStr>,
+    /// The requirements on the labels of their namespace.
+    pub namespace_labels: Vec<Requirement>,
+    /// The requirements on their labels.
+    pub labels: Vec<Requirement>,
+}
+
+/// A condition on one label, as in Kubernetes' `matchExpressions`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Requirement {
+    /// The label has one of the values.
+    In(ArcStr, BTreeSet<ArcStr>),
+    /// The label is missing, or has none of the values.
+    NotIn(ArcStr, BTreeSet<ArcStr>),
+    /// The label is present.
+    Exists(ArcStr),
+    /// The label is missing.
+    DoesNotExist(ArcStr),
+}
+
+/// The endpoint label that the tasks of a Swarm stack have.
+pub fn stack_label(stack: &str) -> String {
+    format!("stack.{stack}")
+}
+
+impl Requirement {
+    fn is_met(&self, labels: &Labels) -> bool {
+        match self {
+            Self::In(key, values) => labels.get(key).is_some_and(|value| values.contains(value)),
+            Self::NotIn(key, values) => labels.get(key).is_none_or(|value| !values.contains(value)),
+            Self::Exists(key) => labels.contains_key(key),
+            Self::DoesNotExist(key) => !labels.contains_key(key),
+        }
+    }
+}
+
+impl PodSelector {
+    /// Whether a pod meets all conditions.
+    pub fn selects(&self, pod: &Pod) -> bool {
+        self.namespace.as_ref().is_none_or(|namespace| *namespace == pod.namespace)
+            && self.labels.iter().all(|requirement| requirement.is_met(&pod.labels))
+            && self.namespace_labels.iter().all(|requirement| requirement.is_met(&pod.namespace_labels))
+    }
+}
+
+impl Selector {
+    /// Whether it selects an endpoint of the cluster.
+    pub fn selects(&self, cluster: &Cluster, endpoint: &Endpoint) -> bool {
+        match self {
+            Self::Service(name) => {
+                endpoint.service.as_ref() == Some(name) || is_backend(cluster, endpoint, name)
+            }
+            Self::Stack(name) => endpoint.labels.contains(&stack_label(name)),
+            Self::Label(label) => endpoint.labels.contains(label),
+            Self::Endpoint(name) => endpoint.name.as_ref() == Some(name),
+            Self::Network(name) => {
+                let label = cluster
+                    .networks
+                    .get(endpoint.network.as_str())
+                    .and_then(|network| network.label.as_ref());
+                (endpoint.network == *name || label == Some(name)) && !endpoint.is_host()
+            }
+            Self::Pods(selector) => cluster.pod_of(endpoint).is_some_and(|pod| selector.selects(pod)),
+            Self::Unidentified if cluster.pod_cidrs.contains_key(endpoint.network.as_str()) => {
+                cluster.pod_of(endpoint).is_none()
+            }
+            Self::Unidentified => endpoint.name.is_none(),
+        }
+    }
+}
+
+fn is_backend(cluster: &Cluster, endpoint: &Endpoint, service: &str) -> bool {
+    ServiceId::new(&endpoint.network, service).ok().and_then(|id| cluster.services.get(&id)).is_some_and(
+        |service| {
+            let is_listed = |ip| {
+                service.endpoints.contains(ip)
+                    && service.identities.get(ip).is_none_or(|known| known.matches(endpoint))
+            };
+            endpoint.ips.iter().any(is_listed)
+                || service.label.as_ref().is_some_and(|label| endpoint.labels.contains(label))
+        },
+    )
+}
+
+impl Cluster {
+    /// The pod that has an endpoint's address.
+    pub fn pod_of(&self, endpoint: &Endpoint) -> Option<&Pod> {
+        self.pods.get(endpoint.ips.first()?).map(Arc::as_ref)
+    }
+}
+
+impl Endpoint {
+    /// Whether it is its node's own endpoint.
+    pub fn is_host(&self) -> bool {
+        self.name
+            .as_ref()
+            .is_some_and(|name| name.ends_with(self.node.as_str()) && *name == host_name(&self.node))
+    }
+}
+
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Service(name) => write!(f, "service:{name}"),
+            Self::Stack(name) => write!(f, "stack:{name}"),
+            Self::Label(name) => write!(f, "label:{name}"),
+            Self::Endpoint(name) => write!(f, "endpoint:{name}"),
+            Self::Network(name) => write!(f, "network:{name}"),
+            Self::Pods(PodSelector { namespace: Some(namespace), .. }) => write!(f, "pods in {namespace}"),
+            Self::Pods(_) => f.write_str("pods"),
+            Self::Unidentified => f.write_str("starting containers"),
+        }
+    }
+}

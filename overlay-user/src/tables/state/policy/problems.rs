@@ -1,0 +1,46 @@
+//! What `status` says about policies.
+
+use overlay_common::policy::MAX_LIST_RULES;
+
+use super::State;
+use crate::{
+    cluster::policy::Selector,
+    problem::{Problem, ProblemCode},
+    util::words::{list, quoted},
+};
+
+impl State {
+    /// Reports the first local endpoint whose rules do not fit into a list.
+    pub(in crate::tables::state) fn too_many_rules(&self) -> Option<Problem> {
+        let cluster = self.cluster().filter(|_| self.has_policies())?;
+        let (compiler, ports) = self.compile(cluster);
+        self.bindings().find_map(|(id, ifindex)| {
+            let policy = ports.get(&ifindex)?;
+            let lists = [policy.ingress, policy.egress].into_iter().filter_map(|id| compiler.lists.get(&id?));
+            let count = lists.map(Vec::len).max().filter(|count| *count > MAX_LIST_RULES as usize)?;
+            let names = list(compiler.selecting(cluster.endpoints.get(id)?).into_iter().map(|(name, _)| quoted(name)));
+            let message =
+                format!("the policies {names} give endpoint {id} {count} rules in one direction, and the limit is {MAX_LIST_RULES}");
+            Some(Problem::new(ProblemCode::TooManyRules, message))
+        })
+    }
+
+    /// A note for each policy with names that match no endpoint.
+    pub fn policy_notes(&self) -> Vec<Problem> {
+        let Some(cluster) = self.cluster() else { return Vec::new() };
+        let note = |(name, policy): (&String, &crate::cluster::policy::Policy)| {
+            let networks = || self.routed(&policy.network).chain([policy.network.as_str()]);
+            let is_unused = |selector: &&Selector| {
+                let mut endpoints = networks().flat_map(|network| cluster.endpoints_of(network));
+                !matches!(selector, Selector::Pods(_) | Selector::Unidentified)
+                    && !endpoints.any(|(_, endpoint)| selector.selects(cluster, endpoint))
+            };
+            let mut unused: Vec<String> =
+                policy.selectors().filter(is_unused).map(ToString::to_string).collect();
+            unused.dedup();
+            let message = || format!("policy {}: no endpoint matches {}", quoted(name), list(&unused));
+            (!unused.is_empty()).then(|| Problem::new(ProblemCode::PolicyUnmatched, message()))
+        };
+        cluster.policies.iter().filter_map(note).collect()
+    }
+}

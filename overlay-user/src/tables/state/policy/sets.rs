@@ -1,0 +1,155 @@
+//! Finds the members of the address sets.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use arcstr::ArcStr;
+use ipnet::IpNet;
+
+use super::{Scope, State};
+use crate::cluster::{
+    Cluster, Endpoint, Protocol,
+    policy::{Peer, Pod, Selector},
+};
+
+/// What a set stands for. Its members may change while this stays the same.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Set<'c> {
+    /// The network from which the members are seen.
+    pub(super) network: &'c str,
+    pub(super) members: Members<'c>,
+    /// If set, only the pods that have this named port are members.
+    pub(super) port: Option<(&'c ArcStr, Protocol, u16)>,
+}
+
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Members<'c> {
+    /// This node's addresses.
+    OwnNode,
+    Of(&'c Peer),
+}
+
+impl State {
+    /// Calls `add` with each prefix of a set within a scope, and whether it is a member or an exception.
+    pub(super) fn add_members(
+        &self,
+        cluster: &Cluster,
+        set: &Set<'_>,
+        scope: &Scope,
+        mut add: impl FnMut(IpNet, bool),
+    ) {
+        if set.port.is_some() || matches!(set.members, Members::Of(Peer::Endpoints(Selector::Pods(_)))) {
+            let visit = |(ip, pod): (&IpAddr, &std::sync::Arc<Pod>)| {
+                if set.has_pod(*ip, pod) {
+                    add((*ip).into(), true);
+                }
+            };
+            match scope {
+                Scope::Everything => cluster.pods.iter().for_each(visit),
+                Scope::Pods(ips) => {
+                    ips.iter().filter_map(|ip| cluster.pods.get_key_value(ip)).for_each(visit)
+                }
+                Scope::Nothing | Scope::Endpoints(_) => {}
+            }
+            return;
+        }
+        let networks: Vec<&str> = self.routed(set.network).chain([set.network]).collect();
+        if *scope == Scope::Everything {
+            self.add_fixed_members(cluster, set, &networks, &mut add);
+        }
+        let is_member = |endpoint: &Endpoint| match set.members {
+            Members::OwnNode => endpoint.node == self.node_name && self.is_host_endpoint(endpoint),
+            Members::Of(Peer::Nodes) => endpoint.is_host(),
+            Members::Of(Peer::Endpoints(selector)) => selector.selects(cluster, endpoint),
+            Members::Of(Peer::Any | Peer::Block { .. } | Peer::Outside) => false,
+        };
+        let visit = |endpoint: &Endpoint| {
+            if is_member(endpoint) {
+                // Otherwise a denied peer could use its link-local address.
+                let link_local = (endpoint.network == set.network).then(|| endpoint.mac.link_local().into());
+                endpoint.ips.iter().copied().chain(link_local).for_each(|ip| add(ip.into(), true));
+            }
+        };
+        match scope {
+            Scope::Everything => {
+                let all = networks.iter().flat_map(|network| cluster.endpoints_of(network));
+                all.map(|(_, endpoint)| endpoint).for_each(visit);
+            }
+            Scope::Endpoints(ids) => {
+                let changed = ids.iter().filter(|id| networks.contains(&id.network()));
+                changed.filter_map(|id| cluster.endpoints.get(id)).for_each(visit);
+            }
+            Scope::Nothing | Scope::Pods(_) => {}
+        }
+    }
+
+    /// Whether a local endpoint is this host's. A container could have the same name.
+    fn is_host_endpoint(&self, endpoint: &Endpoint) -> bool {
+        self.ports.get(&endpoint.id()).is_some_and(|side| side.peer.is_host())
+    }
+
+    /// Adds the prefixes that depend on no endpoint. A later one overrides an equal earlier one.
+    fn add_fixed_members(
+        &self,
+        cluster: &Cluster,
+        set: &Set<'_>,
+        networks: &[&str],
+        add: &mut impl FnMut(IpNet, bool),
+    ) {
+        let vteps = cluster.nodes.values().flat_map(|node| node.vteps.iter());
+        match set.members {
+            Members::OwnNode => {
+                self.underlay()
+                    .iter()
+                    .flat_map(|underlay| underlay.vteps.iter())
+                    .for_each(|ip| add(ip.into(), true));
+            }
+            Members::Of(Peer::Nodes) => vteps.for_each(|ip| add(ip.into(), true)),
+            Members::Of(Peer::Block { cidr, except }) => {
+                add(cidr.trunc(), true);
+                except.iter().for_each(|prefix| add(prefix.trunc(), false));
+            }
+            Members::Of(Peer::Outside) => {
+                for all in [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()] {
+                    add(IpNet::new_assert(all, 0), true);
+                }
+                let subnets = networks.iter().filter_map(|name| cluster.networks.get(*name));
+                let pods = cluster.pod_cidrs.get(set.network).into_iter().flat_map(|cidrs| cidrs.others());
+                let inside = subnets
+                    .flat_map(|network| network.subnets.iter().copied())
+                    .chain(pods.map(|(cidr, ..)| cidr));
+                inside
+                    .chain(vteps.map(IpNet::from))
+                    .chain(on_link())
+                    .for_each(|prefix| add(prefix.trunc(), false));
+            }
+            Members::Of(Peer::Any | Peer::Endpoints(_)) => {}
+        }
+    }
+}
+
+/// The link-local, multicast and broadcast addresses, which reach the network's own endpoints.
+fn on_link() -> [IpNet; 4] {
+    [
+        IpNet::new_assert(Ipv4Addr::new(224, 0, 0, 0).into(), 4),
+        IpAddr::from(Ipv4Addr::BROADCAST).into(),
+        IpNet::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into(), 10),
+        IpNet::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0).into(), 8),
+    ]
+}
+
+impl Set<'_> {
+    fn has_pod(&self, ip: IpAddr, pod: &Pod) -> bool {
+        let has_port = |(name, protocol, number): (&ArcStr, Protocol, u16)| {
+            pod.ports.iter().any(|port| (&port.0, port.1, port.2) == (name, protocol, number))
+        };
+        self.port.is_none_or(has_port)
+            && match self.members {
+                Members::Of(Peer::Any) => true,
+                Members::Of(Peer::Endpoints(Selector::Pods(selector))) => selector.selects(pod),
+                Members::Of(Peer::Block { cidr, except }) => {
+                    cidr.contains(&ip) && !except.iter().any(|prefix| prefix.contains(&ip))
+                }
+                Members::OwnNode | Members::Of(Peer::Endpoints(_) | Peer::Nodes | Peer::Outside) => false,
+            }
+    }
+}
