@@ -1,7 +1,7 @@
 //! What the stages know about the current packet. It is in a per-CPU map, because the stack has only 512 bytes.
 
 use overlay_common::{
-    MacAddr,
+    Ip16, MacAddr,
     header::Eth,
     map::{Fdb, Port, Slice},
 };
@@ -24,6 +24,8 @@ pub(crate) struct Context {
     pub(crate) tracking: Tracking,
     pub(crate) selection: Selection,
     pub(crate) query: Query,
+    /// The group whose listeners get a multicast frame.
+    pub(crate) group: Ip16,
     /// The underlay route of a packet that XDP transmits.
     pub(crate) next_hop: fib::Route,
 }

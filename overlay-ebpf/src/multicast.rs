@@ -52,7 +52,7 @@ pub(crate) fn from_vtep(pkt: &Packet<'_>, vni: u32, vtep: Ip16) -> Result<Verdic
 fn dispatch(pkt: &Packet<'_>, vni: u32, ifindex: u32, vtep: Ip16) -> Result<Verdict, DropReason> {
     let ((high, low), vni, ifindex) = (vtep.halves(), u64::from(vni), u64::from(ifindex));
     stage::result(conntrack::policy::describe(pkt.skb()))?;
-    let mut outcome = replicate(pkt.skb(), vni, ifindex, high, low);
+    let mut outcome = replicate(pkt.skb(), vni, ifindex, vtep);
     if outcome == FOR_AGENT {
         outcome = snoop(pkt.skb(), vni, ifindex, high, low);
     }

@@ -1,4 +1,4 @@
-//! Multicast replication. A separate BPF function, for its own stack frame: see `stage`.
+//! Multicast replication.
 
 use core::ffi::c_void;
 
@@ -10,21 +10,31 @@ use overlay_common::{
 };
 
 use super::recipients::{self, Recipients};
-use crate::{deliver, helpers, maps, packet::Packet, policy};
+use crate::{
+    deliver, helpers, maps,
+    packet::Packet,
+    policy,
+    stage::{self, Outcome, Skb},
+};
 
 /// The frame has been handled. The other outcomes are `FOR_AGENT` and the `DropReason` numbers.
 pub(super) const DONE: i64 = -1;
 /// The frame is an IGMP or MLD message for the agent.
 pub(super) const FOR_AGENT: i64 = -2;
 
-/// Replicates a frame to its listeners. The sender is the port `ifindex` or, if that is 0, the VTEP whose address is
-/// `high` and `low`.
-#[unsafe(export_name = "multicast_replicate")]
-#[inline(never)]
-pub(super) extern "C" fn replicate(skb: *mut __sk_buff, vni: u64, ifindex: u64, high: u64, low: u64) -> i64 {
-    let ctx = TcContext::new(skb);
-    let index = rate_slot(ifindex as u32, Ip16::from_halves(high, low));
-    step(Packet::new(&ctx), vni as u32, ifindex as u32, index).unwrap_or_else(|reason| reason as i64)
+/// The frame is for the group in `Context::group`, which is the whole network or else has joined listeners.
+const TO_ALL: i64 = -3;
+const TO_LISTENERS: i64 = -4;
+
+/// Replicates a frame to its listeners. The sender is the port `ifindex` or, if that is 0, `vtep`.
+#[inline(always)]
+pub(super) fn replicate(skb: Skb, vni: u64, ifindex: u64, vtep: Ip16) -> Outcome {
+    match select_group(skb, vni) {
+        found @ (TO_ALL | TO_LISTENERS) => {
+            send_copies(skb, vni, ifindex, rate_slot(ifindex as u32, vtep).into(), found)
+        }
+        outcome => outcome,
+    }
 }
 
 /// The sender's rate limit slot in `MCAST_RATES`. The sender is a port or, if `ifindex` is 0, a VTEP.
@@ -33,27 +43,45 @@ pub(super) const fn rate_slot(ifindex: u32, vtep: Ip16) -> u32 {
     if ifindex == 0 { vtep_rate_slot(vtep) } else { port_rate_slot(ifindex) }
 }
 
+/// Finds the frame's recipients. A stage of its own, because the walk along them needs the stack.
+#[unsafe(export_name = "multicast_group")]
+#[inline(never)]
+extern "C" fn select_group(skb: Skb, vni: u64) -> Outcome {
+    stage::run(skb, |pkt, context| {
+        let outcome;
+        (context.group, outcome) = if maps::has_multicast(vni as u32) {
+            match recipients::read(pkt)?.1 {
+                Recipients::Agent => return Ok(FOR_AGENT),
+                Recipients::All => (GroupKey::ALL, TO_ALL),
+                Recipients::Listeners(group) => (group, TO_LISTENERS),
+            }
+        } else if recipients::is_neigh(&pkt) && super::floods_neigh(vni as u32) {
+            // Without multicast, this group is the whole network, so that it also carries announcements.
+            (GroupKey::UNKNOWN_NEIGH, TO_ALL)
+        } else {
+            return Err(DropReason::Bum);
+        };
+        Ok(outcome)
+    })
+}
+
+#[unsafe(export_name = "multicast_replicate")]
+#[inline(never)]
+extern "C" fn send_copies(skb: Skb, vni: u64, ifindex: u64, rate_slot: u64, found: Outcome) -> Outcome {
+    walk_group(skb, vni as u32, ifindex as u32, rate_slot as u32, found)
+        .unwrap_or_else(|reason| reason as Outcome)
+}
+
 #[inline(always)]
-fn step(pkt: Packet<'_>, vni: u32, ifindex: u32, index: u32) -> Result<i64, DropReason> {
-    let (pkt, group, cost) = if maps::has_multicast(vni) {
-        match recipients::read(pkt)? {
-            (_, Recipients::Agent) => return Ok(FOR_AGENT),
-            (pkt, Recipients::All) => (pkt, GroupKey::ALL, rate_limit::TO_ALL),
-            (pkt, Recipients::Listeners(group)) => (pkt, group, rate_limit::TO_LISTENER),
-        }
-    } else if recipients::is_neigh(&pkt) && super::floods_neigh(vni) {
-        // Without multicast, this group is the whole network, so that it also carries announcements.
-        (pkt, GroupKey::UNKNOWN_NEIGH, rate_limit::TO_ALL)
-    } else {
-        return Err(DropReason::Bum);
-    };
+fn walk_group(skb: Skb, vni: u32, ifindex: u32, index: u32, found: Outcome) -> Result<Outcome, DropReason> {
+    let cost = if found == TO_ALL { rate_limit::TO_ALL } else { rate_limit::TO_LISTENER };
     if !maps::is_within_rate(index) {
         return Err(DropReason::TooManyCopies);
     }
     if let Some(copies) = maps::copies() {
         *copies = 0;
     }
-    let mut walk = Walk { skb: pkt.skb(), group, vni, ifindex };
+    let mut walk = Walk { skb, group: maps::context()?.group, vni, ifindex };
     run(&mut walk, MAX_PORTS, to_port);
     if ifindex != 0 {
         run(&mut walk, MAX_VTEPS, to_vtep);

@@ -17,6 +17,8 @@ pub struct Cluster {
     pub endpoints: Vec<Endpoint>,
     /// `[[service]]`
     pub services: Vec<Service>,
+    /// The `[[policy]]` tables, copied verbatim.
+    pub policies: String,
 }
 
 /// A member of the cluster.
@@ -121,7 +123,7 @@ impl Cluster {
         }
         self.endpoints.iter().for_each(|endpoint| endpoint.write(&mut text));
         self.services.iter().for_each(|service| service.write(&mut text));
-        text
+        text + &self.policies
     }
 }
 
@@ -242,6 +244,7 @@ mod tests {
                 endpoints: vec!["web".to_owned()],
                 publish: vec!["8080:80".to_owned()],
             }],
+            policies: String::new(),
         };
         let expected = r#"[[node]]
 name = "h1"

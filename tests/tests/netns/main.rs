@@ -33,6 +33,7 @@ mod multicast;
 mod multicast_gossip;
 mod multicast_programs;
 mod multicast_storm;
+mod network_policy;
 mod next_hop;
 mod nics;
 mod pairs;
