@@ -45,16 +45,16 @@ impl Query {
     pub(crate) const UNPARSED: u8 = 2;
 }
 
-/// Whether a port gets a copy of the multicast frame that `conntrack::policy::describe` has seen.
+/// Checks that a port may get a copy of the multicast frame that `conntrack::policy::describe` has seen.
 #[inline(always)]
-pub(crate) fn admits_copy(ifindex: u32) -> bool {
-    let Ok(port) = maps::port(ifindex) else { return false };
-    port.policy.ingress == 0
-        || match maps::context().map(|context| context.query.copies) {
-            Ok(Query::EXEMPT) => true,
-            Ok(Query::JUDGED) => judge(ifindex.into(), 1, 1) == ALLOWED,
+pub(crate) fn check_copy(ifindex: u32) -> Result<(), DropReason> {
+    let is_allowed = maps::port(ifindex)?.policy.ingress == 0
+        || match maps::context()?.query.copies {
+            Query::EXEMPT => true,
+            Query::JUDGED => judge(ifindex.into(), 1, 1) == ALLOWED,
             _ => false,
-        }
+        };
+    if is_allowed { Ok(()) } else { Err(DropReason::PolicyIngress) }
 }
 
 /// Judges `Context::query` by a list of a port. `is_new`: an audited denial has not been counted yet.

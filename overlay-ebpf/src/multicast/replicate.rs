@@ -130,8 +130,8 @@ extern "C" fn to_port(index: u64, walk: *mut Walk) -> u64 {
     };
     if fdb.delivery() == Fdb::PEER && fdb.to() != walk.ifindex {
         let ctx = TcContext::new(walk.skb);
-        if !policy::admits_copy(fdb.to()) {
-            maps::count_drop(walk.vni, DropReason::PolicyIngress);
+        if let Err(reason) = policy::check_copy(fdb.to()) {
+            maps::count_drop(walk.vni, reason);
         } else if deliver::copy(&Packet::new(&ctx), fdb) {
             maps::count(if walk.ifindex == 0 { Counter::FromUnderlay } else { Counter::ToLocal });
         } else {

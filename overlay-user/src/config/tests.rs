@@ -320,7 +320,7 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
 fn the_manual_has_every_key_of_cluster_toml_and_no_other() {
     let text = manual::section(&manual::page("docs/config.md"), "## cluster.toml");
     let example = examples(&text)[0];
-    for table in ["node", "network", "endpoint", "service"] {
+    for table in ["node", "network", "endpoint", "service", "policy"] {
         let head = format!("`[[{table}]]`\n\n");
         let rows = text.split(&head).nth(1).unwrap_or_else(|| panic!("no {head}"));
         let rows = rows.split("\n\n").next().unwrap_or_default();

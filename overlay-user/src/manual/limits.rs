@@ -26,6 +26,16 @@ fn map_sizes_are_in_the_manual() {
             ("VTEP memberships: one per VTEP and network, plus one per VTEP", map::MAX_MEMBERS),
             ("Endpoints attached on one node", map::MAX_PORTS),
             ("Route entries, in all networks", map::MAX_ROUTES),
+            (
+                "Policy rules of one endpoint and direction: one per peer and port range",
+                overlay_common::policy::MAX_LIST_RULES,
+            ),
+            (
+                "Policy rules on one node; endpoints with the same policies share theirs",
+                overlay_common::policy::MAX_RULES,
+            ),
+            ("Addresses and prefixes in the peers of those rules", overlay_common::policy::MAX_PEERS),
+            ("Policy rules whose denials are counted on one node", overlay_common::policy::MAX_RULE_COUNTERS),
             ("VIP ports; a VIP that forwards all ports counts once", map::MAX_VIPS),
             ("Backends, of all VIPs", map::MAX_BACKENDS),
             ("Established connections on one node, at the largest `connections.max`", map::MAX_CONNECTIONS),

@@ -18,7 +18,7 @@ const OTHER_PORT: u16 = 22;
 const VIP: u8 = 100;
 
 fn example() -> String {
-    let (_, rest) = MANUAL.split_once("```toml\n").expect("an example");
+    let rest = &MANUAL[MANUAL.find("[[policy]]").expect("an example")..];
     rest.split_once("```").expect("its end").0.to_owned()
 }
 

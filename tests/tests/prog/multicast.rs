@@ -15,7 +15,7 @@ use overlay_common::{
     mark::copy_to,
 };
 use overlay_tests::{
-    fixture::{DEVICE, EndpointAddrs, NOBODY, OWN, PLAIN, PLAIN_VTEP, REMOTE, VNI, VTEP},
+    fixture::{DEVICE, EndpointAddrs, NOBODY, OWN, PLAIN, PLAIN_VTEP, REMOTE, VNI, VTEP, port},
     frames::{EXPERIMENTAL, eth, icmpv6, read, udp, v4, v6, vxlan},
     harness::{Event, Hook, Kernel, Meta, Verdict},
 };
@@ -41,6 +41,9 @@ fn kernel(ports: &[u32], vteps: &[u32]) -> Kernel {
 
 fn set_members(kernel: &mut Kernel, group: Ip16, ports: &[u32], vteps: &[u32]) {
     for (index, ifindex) in (0..).zip(ports) {
+        if *ifindex != DEVICE {
+            kernel.ports.insert(ifindex, port(&[], 0), 0).expect("PORTS");
+        }
         kernel
             .groups
             .insert(GroupKey::new(VNI, group, false, index), Fdb::local(*ifindex), 0)
