@@ -46,10 +46,14 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
-  # To warn that a policy is not enforced, or that the podCIDR has changed.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  # Used only with enforce_policies, while a NetworkPolicy exists.
+  - apiGroups: [""]
+    resources: [pods, namespaces]
+    verbs: [list, watch]
+  # To warn that a policy is invalid or not enforced, or that the podCIDR has changed.
   - apiGroups: ["", events.k8s.io]
     resources: [events]
     verbs: [create]

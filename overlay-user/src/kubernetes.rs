@@ -1,6 +1,7 @@
 //! The `kubernetes` engine, which reads the cluster from an API server.
 //!
-//! It watches Nodes, Services and `EndpointSlices`, but not Pods: each node allocates addresses from its own podCIDRs.
+//! It watches Nodes, Services, `EndpointSlices` and NetworkPolicies. Each node allocates addresses from its own podCIDRs,
+//! so Pods and Namespaces are watched only while a policy is enforced.
 //! `watch` feeds the `View`, which is pure and turns objects into the agent's events. `announce` updates this node's
 //! Node object.
 
@@ -10,6 +11,7 @@ mod health_checks;
 mod node;
 mod objects;
 mod pods;
+mod policy;
 mod proxy;
 mod service;
 mod slice;
@@ -47,6 +49,8 @@ pub(crate) const PODS_FILE: &str = "pods.json";
 pub(crate) const SERVER_FILE: &str = "api-server";
 /// How long a starting agent waits for the initial sync before it serves requests without a cluster.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a new pod waits for its rules to become known; less than the plugin waits for the agent.
+const RULES_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A handle to the engine.
 #[derive(Clone)]
@@ -91,7 +95,7 @@ impl Kubernetes {
         tokio::spawn(proxy::run(this.clone(), config.cluster.kubernetes.healthz_port));
         let mut changes = this.changes();
         let synced = async {
-            while !this.view().objects.are_synced() {
+            while !this.view().is_synced() {
                 changes.next().await;
             }
         };
@@ -110,10 +114,11 @@ impl Kubernetes {
     /// The changes since the last call.
     pub fn take_events(&self) -> Vec<Event> {
         let mut view = self.view();
-        let (cidr, events) = (view.pods.saved().cidr.clone(), view.take_events());
-        let has_new_cidr = view.pods.saved().cidr != cidr;
+        let summary = |view: &View| (view.pods.saved().cidr.clone(), view.pods.saved().has_policies);
+        let (before, events) = (summary(&view), view.take_events());
+        let has_changed = summary(&view) != before;
         drop(view);
-        if has_new_cidr {
+        if has_changed {
             self.save_pods();
             self.wake();
         }
@@ -125,6 +130,23 @@ impl Kubernetes {
         if self.view().own != own {
             self.change(|view| view.own = own);
         }
+    }
+
+    /// Waits for the objects that determine a new pod's rules. If they do not arrive, `add_endpoint` fails.
+    pub async fn wait_for_rules(&self, name: Option<&str>) {
+        let is_pending = || {
+            matches!(
+                self.view().check_rules_known(name),
+                Err(PodError::PoliciesPending | PodError::UnknownPod(_))
+            )
+        };
+        let mut changes = self.changes();
+        let known = async {
+            while is_pending() {
+                changes.next().await;
+            }
+        };
+        let _timed_out = timeout(RULES_TIMEOUT, known).await;
     }
 
     /// Allocates a pod's addresses. The host's addresses are fixed.
@@ -156,7 +178,7 @@ impl Kubernetes {
         self.view().problems()
     }
 
-    /// A warning while the cluster has network policies.
+    /// A warning about the enforcement of network policies.
     pub fn note(&self) -> Option<Problem> {
         self.view().note()
     }

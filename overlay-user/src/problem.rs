@@ -309,8 +309,14 @@ problem_codes! {
         "the Node has another pod CIDR than when some of its pods started, so they have no network",
         "delete those pods, so that they are created again";
     NetworkPolicy, "network_policy", Note,
-        "the cluster has a NetworkPolicy, which is not enforced",
-        "do not rely on them for isolation";
+        "the cluster has a NetworkPolicy, and this node or another does not enforce it",
+        "set cluster.kubernetes.enforce_policies = true (Helm: kubernetes.enforce_policies) and restart the agents";
+    NetworkPolicyInvalid, "network_policy_invalid", Degraded,
+        "a NetworkPolicy has a field or value that this version does not know",
+        "correct the policy; until then its last valid rules stay, and without any it isolates its pods";
+    UnknownPod, "unknown_pod", Note,
+        "NetworkPolicies are enforced, and a local endpoint belongs to no running Pod, so it is isolated",
+        "wait for the kubelet to remove a deleted pod; start other containers as Pods";
 }
 
 impl ProblemCode {

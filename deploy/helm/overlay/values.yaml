@@ -6,7 +6,9 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, routing, healthz_port, allow_ips_annotation.
+# Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, routing, healthz_port, allow_ips_annotation,
+# enforce_policies.
+# With enforce_policies (default false), the cluster's NetworkPolicies take effect, including those that exist already.
 # With routing: auto (default vxlan), nodes on one link exchange pod traffic without VXLAN headers where probes pass.
 # With allow_ips_annotation (default false), whoever can create a pod can give it additional source addresses.
 kubernetes: {}

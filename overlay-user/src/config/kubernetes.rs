@@ -33,6 +33,8 @@ pub struct KubernetesSection {
     pub healthz_port: Option<u16>,
     /// Whether pods may request additional source prefixes.
     pub allow_ips_annotation: bool,
+    /// Whether NetworkPolicies are enforced.
+    pub enforce_policies: bool,
 }
 
 impl Default for KubernetesSection {
@@ -46,6 +48,7 @@ impl Default for KubernetesSection {
             routing: Routing::Vxlan,
             healthz_port: Some(HEALTHZ_PORT),
             allow_ips_annotation: false,
+            enforce_policies: false,
         }
     }
 }
@@ -62,6 +65,7 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
         "routing",
         "healthz_port",
         "allow_ips_annotation",
+        "enforce_policies",
     ])?;
     let vni = |value: Value<'_>| {
         Vni::new(value.integer(1, Vni::ANCHOR - 1)?)
@@ -80,6 +84,7 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
         routing: read_routing(&table, encrypted)?,
         healthz_port: table.get("healthz_port").map_or(Ok(default.healthz_port), port)?,
         allow_ips_annotation: table.get("allow_ips_annotation").map_or(Ok(false), |value| value.boolean())?,
+        enforce_policies: table.get("enforce_policies").map_or(Ok(false), |value| value.boolean())?,
     })
 }
 

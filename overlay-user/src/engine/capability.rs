@@ -103,8 +103,12 @@ pub(crate) enum EndpointSource<'a> {
     Cluster(&'a dyn ClusterAllocator),
 }
 
-/// Allocates endpoints without waiting, so it is called under the agent's lock.
+/// Allocates endpoints without waiting, so `allocate` is called under the agent's lock.
+#[async_trait]
 pub(crate) trait LocalAllocator: Sync {
+    /// Waits, without that lock, for what `allocate` needs to know about the container with this endpoint name.
+    async fn prepare(&self, name: Option<&str>);
+
     /// Creates an endpoint, or returns the host's own.
     fn allocate(&self, requested: &EndpointRequest) -> ApiResult<EndpointId>;
 }

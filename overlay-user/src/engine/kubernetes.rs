@@ -109,10 +109,18 @@ impl Engine for KubernetesEngine {
     }
 }
 
+#[async_trait]
 impl LocalAllocator for KubernetesEngine {
+    async fn prepare(&self, name: Option<&str>) {
+        self.0.wait_for_rules(name).await;
+    }
+
     fn allocate(&self, requested: &EndpointRequest) -> ApiResult<EndpointId> {
         self.0.add_endpoint(requested).map_err(|error| match error {
             PodError::NoPodCidr(reason) => ApiError::unavailable(reason),
+            PodError::PoliciesUnreadable(_) | PodError::PoliciesPending | PodError::UnknownPod(_) => {
+                ApiError::unavailable(error.to_string())
+            }
             PodError::Full(_) | PodError::NotFree(_) => ApiError::conflict(error.to_string()),
             PodError::AllowedIpsDisabled | PodError::TooManyAllowedIps => {
                 ApiError::invalid(error.to_string())

@@ -35,7 +35,7 @@ pub(super) async fn run(engine: Kubernetes, server: Server) {
 /// The patch that the Node needs, if any. The condition is never set back to true, because a node keeps forwarding
 /// without its agent.
 pub(super) fn needed_patch(view: &View) -> Option<Value> {
-    let (node, desired) = (view.objects.node(&view.name)?, view.own.annotations());
+    let (node, desired) = (view.objects.node(&view.name)?, view.own.annotations(view.stage().enforces()));
     let mut patch = annotation_patch(&desired);
     if view.own.is_up && !node.is_up {
         patch["status"]["conditions"] = json!([{

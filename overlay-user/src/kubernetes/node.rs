@@ -19,8 +19,10 @@ use crate::{
 const VTEP: &str = "overlay/vtep";
 const PORT: &str = "overlay/port";
 const KEY: &str = "overlay/key";
+/// Present if the agent enforces NetworkPolicies.
+const POLICY: &str = "overlay/policy";
 /// The Node annotations that the agent owns.
-pub(super) const ANNOTATIONS: [&str; 3] = [VTEP, PORT, KEY];
+pub(super) const ANNOTATIONS: [&str; 4] = [VTEP, PORT, KEY, POLICY];
 /// The condition that keeps pods off a node while it is true, and the reason given when clearing it.
 pub(super) const CONDITION: &str = "NetworkUnavailable";
 pub(super) const REASON: &str = "OverlayIsUp";
@@ -43,9 +45,10 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    pub(super) fn annotations(&self) -> BTreeMap<&'static str, String> {
+    pub(super) fn annotations(&self, enforces_policies: bool) -> BTreeMap<&'static str, String> {
         let always = [(VTEP, self.vteps.to_string()), (PORT, self.port.to_string())];
-        always.into_iter().chain(self.key.map(|key| (KEY, key.to_string()))).collect()
+        let policy = enforces_policies.then(|| (POLICY, "enforce".to_owned()));
+        always.into_iter().chain(self.key.map(|key| (KEY, key.to_string()))).chain(policy).collect()
     }
 }
 
@@ -141,6 +144,11 @@ impl Watched for NodeObject {
 }
 
 impl NodeFacts {
+    /// Whether it has an agent, and that does not enforce NetworkPolicies.
+    pub(super) fn ignores_policies(&self) -> bool {
+        self.annotations.contains_key(VTEP) && !self.annotations.contains_key(POLICY)
+    }
+
     /// The node as a cluster member, or `None` until it has an address. The error explains why it is unreachable.
     pub(super) fn member(&self, name: &str, port: u16) -> Result<Option<Node>, String> {
         let invalid = |name, text: &str| format!("has the invalid annotation {name}={}", quoted(text));

@@ -3,9 +3,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, mem,
+    net::IpAddr,
+    sync::Arc,
 };
 
-use super::{node::NodeFacts, service::ServiceFacts, slice::SliceFacts};
+use super::{
+    node::NodeFacts,
+    policy::{PodFacts, PodIndex, PolicyFacts},
+    service::ServiceFacts,
+    slice::SliceFacts,
+};
+use crate::cluster::policy::Labels;
 
 /// A kind of object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +22,8 @@ pub(super) enum Kind {
     Service,
     Slice,
     Policy,
+    Pod,
+    Namespace,
 }
 
 impl Kind {
@@ -24,7 +34,14 @@ impl Kind {
             Self::Service => ("", "Service", "services"),
             Self::Slice => ("discovery.k8s.io", "EndpointSlice", "endpointslices"),
             Self::Policy => ("networking.k8s.io", "NetworkPolicy", "networkpolicies"),
+            Self::Pod => ("", "Pod", "pods"),
+            Self::Namespace => ("", "Namespace", "namespaces"),
         }
+    }
+
+    /// Whether only network policy depends on it.
+    pub(super) const fn is_for_policy(self) -> bool {
+        matches!(self, Self::Policy | Self::Pod | Self::Namespace)
     }
 }
 
@@ -34,7 +51,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The namespace and name of an object. A Node's namespace is empty.
+/// The namespace and name of an object. That of a Node or Namespace has an empty namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) namespace: String,
@@ -53,7 +70,11 @@ pub(super) enum Facts {
     Node(NodeFacts),
     Service(ServiceFacts),
     Slice(SliceFacts),
-    Policy { uid: String },
+    Policy(Box<PolicyFacts>),
+    Pod(PodFacts),
+    Namespace(Arc<Labels>),
+    /// A Pod that has finished, or that uses the host's network.
+    Ignored,
 }
 
 /// The objects that changed.
@@ -62,6 +83,10 @@ pub(super) struct Changed {
     pub(super) nodes: bool,
     /// Services that changed, or whose slices did.
     pub(super) services: BTreeSet<Key>,
+    pub(super) policies: bool,
+    /// The addresses that the changed Pods have or had.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    pub(super) namespaces: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -70,13 +95,29 @@ pub(super) struct Objects {
     by_kind: BTreeMap<Kind, BTreeMap<Key, Facts>>,
     /// The slices of each service.
     slices: BTreeMap<Key, BTreeSet<Key>>,
+    pod_index: PodIndex,
     changed: Changed,
 }
 
 impl Objects {
-    /// Whether all kinds that the datapath tables depend on have been listed.
+    /// The empty cache of the node with this name.
+    pub(super) fn new(node: &str) -> Self {
+        Self { pod_index: PodIndex::new(node), ..Self::default() }
+    }
+
+    pub(super) fn is_listed(&self, kind: Kind) -> bool {
+        self.by_kind.contains_key(&kind)
+    }
+
+    /// Deletes the objects of a kind that is no longer watched.
+    pub(super) fn forget(&mut self, kind: Kind) {
+        self.replace(kind, BTreeMap::new());
+        self.by_kind.remove(&kind);
+    }
+
+    /// Whether the nodes and services have been listed.
     pub(super) fn are_synced(&self) -> bool {
-        [Kind::Node, Kind::Service, Kind::Slice].iter().all(|kind| self.by_kind.contains_key(kind))
+        [Kind::Node, Kind::Service, Kind::Slice].into_iter().all(|kind| self.is_listed(kind))
     }
 
     /// Replaces all objects of a kind with a complete list.
@@ -91,14 +132,23 @@ impl Objects {
     }
 
     /// Stores an object, or deletes it if `facts` is `None`. Returns whether anything changed.
-    pub(super) fn set(&mut self, kind: Kind, key: &Key, facts: Option<Facts>) -> bool {
+    pub(super) fn set(&mut self, kind: Kind, key: &Key, mut facts: Option<Facts>) -> bool {
+        if let (Some(Facts::Policy(policy)), Some(Facts::Policy(previous))) =
+            (&mut facts, self.get(kind, key))
+        {
+            policy.follow(previous);
+        }
         if self.get(kind, key) == facts.as_ref() {
             return false;
         }
         let service =
             |slice: &SliceFacts| Key { namespace: key.namespace.clone(), name: slice.service.clone() };
         let known = self.by_kind.entry(kind).or_default();
-        if let Some(Facts::Slice(before)) = known.remove(key) {
+        let previous = known.remove(key);
+        let pods = [&previous, &facts].map(|facts| facts.as_ref().and_then(Facts::pod));
+        self.pod_index.update(key, pods);
+        self.changed.addresses.extend(pods.into_iter().flatten().flat_map(|pod| &pod.ips));
+        if let Some(Facts::Slice(before)) = previous {
             let mut others = self.slices.remove(&service(&before)).unwrap_or_default();
             others.remove(key);
             self.slices.extend((!others.is_empty()).then(|| (service(&before), others)));
@@ -110,6 +160,8 @@ impl Objects {
         }
         known.extend(facts.map(|facts| (key.clone(), facts)));
         self.changed.nodes |= kind == Kind::Node;
+        self.changed.policies |= kind == Kind::Policy;
+        self.changed.namespaces.extend((kind == Kind::Namespace).then(|| key.name.clone()));
         self.changed.services.extend((kind == Kind::Service).then(|| key.clone()));
         true
     }
@@ -140,9 +192,28 @@ impl Objects {
         keys.filter_map(|key| self.get(Kind::Slice, key)?.slice()).collect()
     }
 
-    /// The network policies, each with its UID.
-    pub(super) fn policies(&self) -> impl Iterator<Item = (&Key, &str)> {
+    pub(super) fn policies(&self) -> impl Iterator<Item = (&Key, &PolicyFacts)> {
         self.all(Kind::Policy).filter_map(|(key, facts)| Some((key, facts.policy()?)))
+    }
+
+    pub(super) fn pod(&self, key: &Key) -> Option<&PodFacts> {
+        self.get(Kind::Pod, key)?.pod()
+    }
+
+    pub(super) fn pods_in<'o>(&'o self, namespace: &'o str) -> impl Iterator<Item = &'o PodFacts> {
+        let first = Key { namespace: namespace.to_owned(), name: String::new() };
+        let from_first = self.by_kind.get(&Kind::Pod).map(|pods| pods.range(first..)).into_iter().flatten();
+        from_first.take_while(move |(key, _)| key.namespace == namespace).filter_map(|(_, facts)| facts.pod())
+    }
+
+    pub(super) fn pod_index(&self) -> &PodIndex {
+        &self.pod_index
+    }
+
+    /// The labels of a namespace.
+    pub(super) fn namespace(&self, name: &str) -> Option<&Arc<Labels>> {
+        let facts = self.get(Kind::Namespace, &Key { namespace: String::new(), name: name.to_owned() })?;
+        if let Facts::Namespace(labels) = facts { Some(labels) } else { None }
     }
 
     fn get(&self, kind: Kind, key: &Key) -> Option<&Facts> {
@@ -167,7 +238,11 @@ impl Facts {
         if let Self::Slice(slice) = self { Some(slice) } else { None }
     }
 
-    fn policy(&self) -> Option<&str> {
-        if let Self::Policy { uid } = self { Some(uid) } else { None }
+    fn policy(&self) -> Option<&PolicyFacts> {
+        if let Self::Policy(policy) = self { Some(policy) } else { None }
+    }
+
+    fn pod(&self) -> Option<&PodFacts> {
+        if let Self::Pod(pod) = self { Some(pod) } else { None }
     }
 }

@@ -38,6 +38,17 @@ pub enum PodError {
         "a pod has at most {MAX_IPS} addresses and allowed prefixes together; use fewer, shorter prefixes"
     )]
     TooManyAllowedIps,
+    /// The pod's rules may be out of date, for this reason.
+    #[error("pods do not start while their NetworkPolicies cannot be read: {0}")]
+    PoliciesUnreadable(String),
+    /// The lists that the pod's rules depend on are incomplete.
+    #[error("the API server has not sent all NetworkPolicies, Pods and Namespaces yet; try again")]
+    PoliciesPending,
+    /// No Pod on this node has the endpoint's name, so its rules are unknown.
+    #[error(
+        "the API server has sent no Pod {0:?} for this node, so its NetworkPolicies are unknown; check the Pod and the connection to the API server"
+    )]
+    UnknownPod(String),
 }
 
 /// The content of `PODS_FILE`.
@@ -56,6 +67,9 @@ pub(super) struct SavedPods {
     /// The names of the pods from previous pod CIDRs. They keep their devices until the runtime deletes them.
     #[serde(default)]
     stranded: BTreeMap<EndpointId, Option<String>>,
+    /// Whether the agent enforces policies, so that the next one must not start without them.
+    #[serde(default)]
+    pub(super) has_policies: bool,
 }
 
 pub(super) struct Pods {
@@ -79,6 +93,10 @@ impl Pods {
 
     pub(super) fn saved(&self) -> &SavedPods {
         &self.kept
+    }
+
+    pub(super) fn set_has_policies(&mut self, has_policies: bool) {
+        self.kept.has_policies = has_policies;
     }
 
     /// Revokes the additional source prefixes of all pods.

@@ -1,7 +1,10 @@
 //! Feeds API server objects to the view and checks the events that it produces.
 
+mod policies;
 mod services;
 mod tables;
+
+use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use serde_json::{Value, json};
@@ -10,7 +13,8 @@ use super::{
     node::NodeObject,
     objects::{Key, Kind},
     pods::SavedPods,
-    watch::{PolicyObject, Watched},
+    policy::PolicyObject,
+    watch::Watched,
     *,
 };
 use crate::{
@@ -243,7 +247,7 @@ fn node_is_patched_until_it_matches() {
     let mut view = view();
     let mut patched = announce::needed_patch(&view).expect("a patch");
     assert_eq!(patched["status"]["conditions"][0]["reason"], "OverlayIsUp");
-    patched["metadata"] = json!({ "name": "n1", "annotations": view.own.annotations() });
+    patched["metadata"] = json!({ "name": "n1", "annotations": view.own.annotations(false) });
     patched["spec"] = json!({});
     put::<NodeObject>(&mut view, patched);
     assert_eq!(announce::needed_patch(&view), None);

@@ -1,12 +1,13 @@
 //! Builds this node's view of the cluster from the API server's objects and the local pods. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Announcement, NETWORK, PodError,
     node::{self, NodeFacts},
-    objects::{Key, Kind, Objects},
+    objects::{Changed, Key, Kind, Objects},
     pods::Pods,
+    policy::{Enforced, Stage},
     topology::Location,
 };
 use crate::{
@@ -23,12 +24,15 @@ use crate::{
 pub(super) struct View {
     /// The name of this node.
     pub(super) name: String,
-    settings: KubernetesSection,
+    pub(super) settings: KubernetesSection,
     pub(super) own: Announcement,
     pub(super) objects: Objects,
     pub(super) pods: Pods,
     /// The current read error of each kind.
     pub(super) failures: BTreeMap<Kind, String>,
+    /// The kinds that RBAC has denied since they were last listed.
+    pub(super) forbidden: BTreeSet<Kind>,
+    enforced: Enforced,
     /// Why this node's announcement cannot be written.
     pub(super) announce_error: Option<String>,
     /// The excluded nodes, each with the reason.
@@ -47,9 +51,11 @@ impl View {
             name: name.to_owned(),
             settings: settings.clone(),
             own,
-            objects: Objects::default(),
+            objects: Objects::new(name),
             pods,
             failures: BTreeMap::new(),
+            forbidden: BTreeSet::new(),
+            enforced: Enforced::default(),
             announce_error: None,
             left_out: Vec::new(),
             reported_own: None,
@@ -57,7 +63,7 @@ impl View {
         }
     }
 
-    /// The events since the last call. Service and pod changes are incremental.
+    /// The events since the last call. Changes of services, pods and policies are incremental.
     pub(super) fn take_events(&mut self) -> Vec<Event> {
         let (mut events, failure) = match self.cidr() {
             Ok(cidr) => (self.changes(&cidr), self.failure()),
@@ -76,6 +82,7 @@ impl View {
     fn changes(&mut self, cidr: &PodCidr) -> Vec<Event> {
         self.pods.set_cidr(cidr);
         let (changed, pods, own) = (self.objects.take_changed(), self.pod_changes(), Some(self.member()));
+        let policies = self.policy_changes(&changed, cidr);
         // Only a complete cluster event clears a failure.
         let has_recovered = self.reported_failure.is_some() && self.failure().is_none();
         if changed.nodes || has_recovered || self.reported_own != own {
@@ -83,7 +90,21 @@ impl View {
             return vec![Event::Cluster(self.cluster(cidr))];
         }
         let services: BTreeMap<_, _> = changed.services.iter().map(|key| self.service(key)).collect();
-        pods.into_iter().chain((!services.is_empty()).then_some(Event::Services(services))).collect()
+        let services = (!services.is_empty()).then_some(Event::Services(services));
+        pods.into_iter().chain(policies).chain(services).collect()
+    }
+
+    fn policy_changes(&mut self, changed: &Changed, cidr: &PodCidr) -> Vec<Event> {
+        let events = match self.stage() {
+            Stage::Off | Stage::Forbidden => self.enforced.clear(),
+            Stage::Listing => {
+                self.enforced.skip();
+                Vec::new()
+            }
+            Stage::Listed => self.enforced.update(&self.objects, changed, &self.pods, cidr),
+        };
+        self.pods.set_has_policies(!self.enforced.policies.is_empty());
+        events
     }
 
     fn pod_changes(&mut self) -> Option<Event> {
@@ -98,6 +119,7 @@ impl View {
             // Also for CNI arguments, which a meta plugin such as Multus takes from the pod's annotations.
             Err(PodError::AllowedIpsDisabled)
         } else {
+            self.check_rules_known(request.name.as_deref())?;
             self.pods.add(&cidr, request)
         }
     }
@@ -109,7 +131,12 @@ impl View {
         });
         let announce_error =
             self.announce_error.as_ref().map(|message| Problem::new(ProblemCode::NotAnnounced, message));
-        left_out.into_iter().chain(announce_error).chain(self.stranded_pods()).collect()
+        left_out
+            .into_iter()
+            .chain(announce_error)
+            .chain(self.stranded_pods())
+            .chain(self.invalid_policies())
+            .collect()
     }
 
     /// The problem, while pods run with addresses from a previous pod CIDR.
@@ -121,21 +148,25 @@ impl View {
         (!stranded.is_empty()).then(|| Problem::new(ProblemCode::PodCidrChanged, message))
     }
 
-    pub(super) fn note(&self) -> Option<Problem> {
-        let names = list(self.objects.policies().map(|(key, _)| key));
-        let which = if names.is_empty() { self.failures.get(&Kind::Policy)? } else { &names };
-        let message = format!("NetworkPolicies are not enforced, so all pods reach each other: {which}");
-        Some(Problem::new(ProblemCode::NetworkPolicy, message))
+    pub(super) fn clear_failure(&mut self, kind: Kind) {
+        self.failures.remove(&kind);
+        self.forbidden.remove(&kind);
     }
 
     /// Why the tables may be out of date.
     fn failure(&self) -> Option<String> {
-        self.failures.iter().find(|(kind, _)| **kind != Kind::Policy).map(|(_, message)| message.clone())
+        let matters = |kind: Kind| !kind.is_for_policy() || self.stage().enforces();
+        self.failures.iter().find(|(kind, _)| matters(**kind)).map(|(_, message)| message.clone())
+    }
+
+    /// Whether a cluster can be built. A first one without its policies would remove the previous agent's rules.
+    pub(super) fn is_synced(&self) -> bool {
+        self.objects.are_synced() && (self.reported_own.is_some() || self.stage() != Stage::Listing)
     }
 
     /// This node's pod CIDR, or why it has none.
     fn cidr(&self) -> Result<PodCidr, String> {
-        if !self.objects.are_synced() {
+        if !self.is_synced() {
             return Err(self
                 .failure()
                 .unwrap_or_else(|| "the API server has not sent the cluster yet".to_owned()));
@@ -183,6 +214,8 @@ impl View {
             services: services.filter_map(|(id, service)| Some((id, service?))).collect(),
             nodes: members.into_iter().map(|(node, _)| (node.name.clone(), node)).collect(),
             pod_cidrs: [(NETWORK.to_owned(), cidrs)].into(),
+            policies: self.enforced.policies.clone(),
+            pods: self.enforced.pods.clone(),
             ..Cluster::default()
         }
     }

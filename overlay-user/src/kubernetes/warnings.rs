@@ -1,4 +1,4 @@
-//! Posts warning events: on each `NetworkPolicy`, which is not enforced, and on this Node while pods are stranded.
+//! Posts warning events: on each `NetworkPolicy` that is invalid or not enforced, and on this Node while pods are stranded.
 
 use std::{
     collections::BTreeSet,
@@ -66,18 +66,22 @@ pub(super) async fn run(engine: Kubernetes, server: Server) {
 pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let mut writers = view.objects.nodes().filter(|(_, node)| node.is_up).take(WRITERS);
     let is_writer = writers.any(|(name, _)| name == view.name);
-    let policies = view.objects.policies().filter(|_| is_writer).map(|(policy, uid)| Warning {
-        id: uid.to_owned(),
-        namespace: policy.namespace.clone(),
-        object: json!({
+    let enforces = view.stage().enforces();
+    let policies = view.objects.policies().filter(|_| is_writer).filter_map(|(key, facts)| {
+        let (id, reason, message) = if enforces {
+            (format!("{}.invalid", facts.uid), "InvalidPolicy", facts.fault.clone()?)
+        } else {
+            let message = "overlay does not enforce NetworkPolicies, so all pods reach each other; see `overlay status`";
+            (facts.uid.clone(), "NotEnforced", message.to_owned())
+        };
+        let object = json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "NetworkPolicy",
-            "namespace": policy.namespace,
-            "name": policy.name,
-            "uid": uid,
-        }),
-        reason: "NotEnforced",
-        message: "overlay does not enforce NetworkPolicies: all pods reach each other".to_owned(),
+            "namespace": key.namespace,
+            "name": key.name,
+            "uid": facts.uid,
+        });
+        Some(Warning { id, namespace: key.namespace.clone(), object, reason, message })
     });
     let stranded = view.stranded_pods().map(|problem| Warning {
         id: view.name.clone(),

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt::Debug, mem, pin::pin};
 use futures_util::StreamExt as _;
 use kube::{
     Api, Resource,
-    api::{ApiResource, GroupVersionKind, ListParams, NotUsed, Object},
+    api::{ApiResource, GroupVersionKind, ListParams},
     runtime::watcher::{self, Event, watcher},
 };
 use serde::de::DeserializeOwned;
@@ -18,6 +18,7 @@ use super::{
     client::{Backoff, Server, has_status},
     node::NodeObject,
     objects::{Facts, Key, Kind},
+    policy::{NamespaceObject, PodObject, PolicyObject},
     service::ServiceObject,
     slice::SliceObject,
 };
@@ -48,21 +49,34 @@ pub(super) trait Watched:
     }
 }
 
-pub(super) type PolicyObject = Object<NotUsed, NotUsed>;
-
-impl Watched for PolicyObject {
-    const KIND: Kind = Kind::Policy;
-
-    fn facts(self) -> Facts {
-        Facts::Policy { uid: self.metadata.uid.unwrap_or_default() }
-    }
-}
-
 pub(super) fn spawn_all(engine: &Kubernetes, server: &Server) {
     tokio::spawn(Watch::new(engine, server).run::<NodeObject>());
     tokio::spawn(Watch::new(engine, server).run::<ServiceObject>());
     tokio::spawn(Watch::new(engine, server).run::<SliceObject>());
     tokio::spawn(Watch::new(engine, server).run::<PolicyObject>());
+    tokio::spawn(watch_for_policies::<PodObject>(engine.clone(), server.clone()));
+    tokio::spawn(watch_for_policies::<NamespaceObject>(engine.clone(), server.clone()));
+}
+
+/// Watches a kind only while policies need it.
+async fn watch_for_policies<W: Watched>(engine: Kubernetes, server: Server) {
+    let mut changes = engine.changes();
+    let mut wait_until = async |is_needed: bool| {
+        while engine.view().needs_pods() != is_needed {
+            changes.next().await;
+        }
+    };
+    loop {
+        wait_until(true).await;
+        tokio::select! {
+            () = Watch::new(&engine, &server).run::<W>() => {}
+            () = wait_until(false) => {}
+        }
+        engine.change(|view| {
+            view.objects.forget(W::KIND);
+            view.clear_failure(W::KIND);
+        });
+    }
 }
 
 struct Watch {
@@ -135,10 +149,13 @@ impl Watch {
             for version in W::VERSIONS {
                 let Err(error) = W::api(&self.server, version).list(&ListParams::default().limit(1)).await
                 else {
-                    self.engine.change(|view| view.failures.remove(&W::KIND));
+                    self.engine.change(|view| view.clear_failure(W::KIND));
                     return version;
                 };
                 failure = self.server.failure(&format!("list {}", W::KIND), &error);
+                if has_status(&error, 403) {
+                    self.engine.view().forbidden.insert(W::KIND);
+                }
                 if !has_status(&error, 404) {
                     break;
                 }

@@ -8,7 +8,7 @@ use crate::cluster::check_name;
 const MAX_PREFIX: usize = 54;
 
 /// The name itself if it is valid, otherwise a sanitized prefix plus a hash of the full name.
-pub(super) fn endpoint_name(name: &str) -> String {
+pub(crate) fn endpoint_name(name: &str) -> String {
     if check_name(name, true).is_ok() {
         return name.to_owned();
     }

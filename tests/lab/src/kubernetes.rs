@@ -17,6 +17,7 @@ mod bridge;
 pub mod client;
 mod cni;
 mod objects;
+pub mod pods;
 mod proxy;
 mod sentinel;
 
@@ -182,7 +183,7 @@ impl Cluster {
         let netns = Netns::new(&format!("{}-{name}", self.name))?;
         let host = &self.lab.hosts[node];
         let ips = match self.network {
-            PodNetwork::Overlay => cni::add(host, &netns, name, ports)?,
+            PodNetwork::Overlay => cni::add(host, &netns, "default", name, ports)?,
             PodNetwork::Bridge => {
                 let index = self.pods.iter().filter(|pod| pod.node == node).count();
                 bridge::add_pod(&host.netns, node, &netns, index)?

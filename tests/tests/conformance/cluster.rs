@@ -2,9 +2,12 @@
 
 use anyhow::{Result, ensure};
 use overlay_lab::{docker::until, figure};
-use overlay_tests::kubernetes::{APPLY, Lab, Options, SLOW, objects::is_ready, path_from_env, text};
+use overlay_tests::kubernetes::{Lab, Options, SLOW, objects::is_ready, path_from_env, text};
 
 use crate::{control, images};
+
+/// The README's command, which turns on network policy.
+const INSTALL: &str = "kubectl apply -k deploy/kubernetes-policy";
 
 const NODES: u8 = 3;
 
@@ -33,7 +36,7 @@ pub(crate) fn up(network: Network) -> Result<Lab> {
     lab.start_kubelets(&archives)?;
     images::tag(&lab)?;
     match network {
-        Network::Overlay => lab.sh(APPLY).and_then(|_| lab.rolled_out())?,
+        Network::Overlay => lab.sh(INSTALL).and_then(|_| lab.rolled_out())?,
         Network::Control => control::install(&lab)?,
     }
     wait_until_ready(&lab, "/api/v1/nodes", NODES.into())?;

@@ -1,9 +1,10 @@
-//! Kubernetes Services on a mock API server, alone, beside the real kube-proxy, and compared with it.
+//! Kubernetes on a mock API server: NetworkPolicies, and Services alone, beside the real kube-proxy and compared with it.
 
 mod differential;
 mod direct;
 mod fixed_source_port;
 mod node;
 mod path_mtu;
+mod policy;
 mod smoke;
 mod start_order;

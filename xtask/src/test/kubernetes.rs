@@ -13,6 +13,8 @@ const CURRENT: [&str; 5] =
     ["kubernetes-server=1.34", "kubernetes-node=1.34", "kubernetes-client=1.34", "etcd", "kubernetes-helm"];
 /// The last version without `discovery.k8s.io/v1`.
 const OLD: [&str; 1] = ["kubernetes-server=1.20"];
+/// The independent judge of NetworkPolicies, as pip names it.
+const ANALYZER: &str = "network-config-analyzer==2.1.0";
 
 /// Installs the servers, and builds the image and the package.
 pub(super) fn programs(release: bool) -> Result<Programs> {
@@ -30,6 +32,23 @@ pub(super) fn programs(release: bool) -> Result<Programs> {
 /// The directory with kube-proxy. If it cannot be installed, prints why; the tests that need it then skip themselves.
 pub(super) fn kube_proxy() -> Option<PathBuf> {
     current().inspect_err(|error| println!("cannot install kube-proxy: {error:#}")).ok()
+}
+
+/// A Python interpreter with the analyzer. If that cannot be installed, prints why; its test then skips itself.
+pub(super) fn analyzer() -> Option<PathBuf> {
+    let dir = project::target_dir().join("analyzer");
+    let (python, stamp) = (dir.join("bin/python"), dir.join("installed"));
+    let install = || {
+        if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == ANALYZER) {
+            let progress = Progress::start(format!("installing  {ANALYZER} (PyPI, below target)"));
+            setup::logged(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&dir), "venv")?;
+            setup::logged(Command::new(&python).args(["-m", "pip", "install", ANALYZER]), "pip")?;
+            fs::write(&stamp, ANALYZER)?;
+            progress.finish();
+        }
+        anyhow::Ok(())
+    };
+    install().inspect_err(|error| println!("cannot install {ANALYZER}: {error:#}")).ok().map(|()| python)
 }
 
 /// Installs the current Kubernetes if needed; returns its `bin` directory.

@@ -163,6 +163,9 @@ fn build_programs(tiers: &[Tier], full: bool, count: &mut Count) -> Programs {
         if let Some(dir) = tiers.contains(&Tier::KubeProxy).then(kubernetes::kube_proxy).flatten() {
             add("OVERLAY_KUBERNETES_DIR", Ok(dir));
         }
+        if let Some(python) = tiers.contains(&Tier::KubeProxy).then(kubernetes::analyzer).flatten() {
+            add("OVERLAY_ANALYZER_PYTHON", Ok(python));
+        }
         if let Some(engine) = engine {
             add("OVERLAY_PLUGIN_DIR", docker::plugin(false));
             add("OVERLAY_ENGINE_DIR", join(engine));

@@ -33,7 +33,7 @@ pub(super) enum Tier {
     Cni,
     /// Compatibility with the command lines, API calls and files of earlier releases.
     Compat,
-    /// Services on a mock API server, compared with the real kube-proxy.
+    /// NetworkPolicies and Services on a mock API server, compared with an analyzer and the real kube-proxy.
     KubeProxy,
     /// Real Docker engines in a swarm: services, restarts, nodes that leave.
     Docker,

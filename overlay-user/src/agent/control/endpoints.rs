@@ -44,6 +44,9 @@ impl Handle {
         let (id, is_new) = match engine.endpoint_source() {
             EndpointSource::Declared => (find_declared(add, &self.agent.lock().await.state)?, false),
             EndpointSource::Local(allocator) => {
+                if !add.host {
+                    allocator.prepare(add.name.as_deref()).await;
+                }
                 (self.agent.lock().await.allocate_locally(allocator, add).await?, true)
             }
             EndpointSource::Cluster(allocator) => {

@@ -77,7 +77,17 @@ impl ApiServer {
 
     /// All objects of a kind.
     pub fn list(&self, kind: &str) -> Vec<Value> {
-        self.store.list(kind).0
+        self.store.list([kind, "", ""], usize::MAX, |_| true).0
+    }
+
+    /// Ends the watches of a kind, and fails its requests with an HTTP status. `None` serves it again.
+    pub fn fail(&self, kind: &str, code: Option<u16>) {
+        self.store.fail(kind, code);
+    }
+
+    /// The number of requests for a kind so far.
+    pub fn requests(&self, kind: &str) -> usize {
+        self.store.requests(kind)
     }
 }
 
@@ -94,35 +104,47 @@ fn handle(store: &Store, stream: &TcpStream) -> Result<()> {
     let request = Request::read(stream)?;
     let Some((kind, _, version)) = KINDS.into_iter().find(|(_, resource, _)| *resource == request.resource)
     else {
-        return respond(stream, None);
+        return respond(stream, Err(404));
     };
-    let selected = || {
-        let (mut objects, revision) = store.list(kind);
-        objects.retain(|object| request.selector.matches(object));
-        (objects, revision)
-    };
+    if let Err(code) = store.admit(kind) {
+        return respond(stream, Err(code));
+    }
     let response = match (request.method.as_str(), &request.name) {
         ("GET", None) if request.is_watch => return watch(store, stream, kind, &request),
-        ("GET", None) => {
-            let (items, revision) = selected();
-            let metadata = json!({ "resourceVersion": revision.to_string() });
-            Some(
-                json!({ "apiVersion": version, "kind": format!("{kind}List"), "metadata": metadata, "items": items }),
-            )
+        ("GET", None) => Some(page(store, kind, version, &request)),
+        ("GET", Some(name)) => {
+            let matches =
+                |object: &Value| object["metadata"]["name"] == **name && request.selector.matches(object);
+            store.list([kind, "", ""], 1, matches).0.pop()
         }
-        ("GET", Some(name)) => selected().0.into_iter().find(|object| object["metadata"]["name"] == **name),
         ("PATCH", Some(name)) => store.patch(kind, name, &request.body),
         ("POST", None) => Some(store.apply(request.body.clone())),
         _ => None,
     };
-    respond(stream, response)
+    respond(stream, response.ok_or(404))
+}
+
+/// A page of a list. All pages have the revision of the first, so a watch repeats what has changed in between.
+fn page(store: &Store, kind: &str, version: &str, request: &Request) -> Value {
+    let mut token = request.after.split('/');
+    let [first, name, namespace] = [(); 3].map(|()| token.next().unwrap_or_default());
+    let matches = |object: &Value| request.selector.matches(object);
+    let (items, current) = store.list([kind, name, namespace], request.limit, matches);
+    let revision = first.parse().unwrap_or(current);
+    let mut metadata = json!({ "resourceVersion": revision.to_string() });
+    if let Some(last) = items.last().filter(|_| items.len() == request.limit) {
+        let [name, namespace] =
+            ["name", "namespace"].map(|field| last["metadata"][field].as_str().unwrap_or_default());
+        metadata["continue"] = format!("{revision}/{name}/{namespace}").into();
+    }
+    json!({ "apiVersion": version, "kind": format!("{kind}List"), "metadata": metadata, "items": items })
 }
 
 /// Streams the changes after the requested revision. An object that leaves the selection is reported as deleted.
 fn watch(store: &Store, mut stream: &TcpStream, kind: &str, request: &Request) -> Result<()> {
     stream.write_all(head("200 OK").as_bytes())?;
     let mut revision = request.revision;
-    while let Some(changes) = store.changes_after(revision) {
+    while let Some(changes) = store.changes_after(kind, revision) {
         revision += changes.len();
         let mut lines = String::new();
         for change in changes.iter().filter(|change| change.object["kind"] == kind) {
@@ -142,13 +164,19 @@ fn watch(store: &Store, mut stream: &TcpStream, kind: &str, request: &Request) -
     Ok(())
 }
 
-/// Sends the object, or 404 without one.
-fn respond(mut stream: &TcpStream, object: Option<Value>) -> Result<()> {
-    let status = if object.is_some() { "200 OK" } else { "404 Not Found" };
-    let body = object.unwrap_or_else(|| {
-        json!({ "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404 })
+/// Sends the object, or fails with an HTTP status.
+fn respond(mut stream: &TcpStream, object: Result<Value, u16>) -> Result<()> {
+    let code = object.as_ref().map_or_else(|code| *code, |_| 200);
+    let reason = match code {
+        200 => "OK",
+        403 => "Forbidden",
+        404 => "NotFound",
+        _ => "ServiceUnavailable",
+    };
+    let body = object.unwrap_or_else(|_| {
+        json!({ "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": reason, "code": code })
     });
-    Ok(stream.write_all(format!("{}{body}", head(status)).as_bytes())?)
+    Ok(stream.write_all(format!("{}{body}", head(&format!("{code} {reason}"))).as_bytes())?)
 }
 
 /// The head of a response whose body ends with the connection.

@@ -8,7 +8,13 @@ use serde_json::{Value, json};
 use super::Addresses;
 use crate::{Host, Netns, run};
 
-pub(super) fn add(host: &Host, pod: &Netns, name: &str, port_mappings: &[Value]) -> Result<Addresses> {
+pub(super) fn add(
+    host: &Host,
+    pod: &Netns,
+    namespace: &str,
+    name: &str,
+    port_mappings: &[Value],
+) -> Result<Addresses> {
     let (plugin, config) = (host.dir.join("overlay-cni"), host.dir.join("cni.json"));
     if !plugin.exists() {
         symlink(&host.overlay, &plugin)?;
@@ -26,7 +32,7 @@ pub(super) fn add(host: &Host, pod: &Netns, name: &str, port_mappings: &[Value])
     command.args(["-c", "exec \"$0\" < \"$1\""]).args([plugin, config]);
     command.envs([("CNI_COMMAND", "ADD"), ("CNI_CONTAINERID", pod.name()), ("CNI_IFNAME", "eth0")]);
     command.env("CNI_NETNS", pod.path()).env("CNI_PATH", &host.dir);
-    command.env("CNI_ARGS", format!("IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME={name}"));
+    command.env("CNI_ARGS", format!("IgnoreUnknown=1;K8S_POD_NAMESPACE={namespace};K8S_POD_NAME={name}"));
     let result: Value = serde_json::from_str(&run(&mut command)?)?;
     let ip = |index: usize| {
         let address = result["ips"][index]["address"].as_str().and_then(|address| address.split('/').next());

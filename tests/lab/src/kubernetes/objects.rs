@@ -144,7 +144,7 @@ impl Service {
     }
 }
 
-fn node_name(node: usize) -> String {
+pub(super) fn node_name(node: usize) -> String {
     format!("h{}", node + 1)
 }
 

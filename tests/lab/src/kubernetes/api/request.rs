@@ -19,6 +19,10 @@ pub(super) struct Request {
     pub(super) is_watch: bool,
     /// The `resourceVersion`, or 0.
     pub(super) revision: usize,
+    /// The size of a page of a list.
+    pub(super) limit: usize,
+    /// The token `continue` of the previous page, or empty.
+    pub(super) after: String,
     pub(super) body: Value,
 }
 
@@ -51,6 +55,8 @@ impl Request {
             selector: Selector::new(&labels, &parameter("fieldSelector")),
             is_watch: parameter("watch") == "true",
             revision: parameter("resourceVersion").parse().unwrap_or(0),
+            limit: parameter("limit").parse().ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
+            after: parameter("continue"),
             body: serde_json::from_slice(&body).unwrap_or_default(),
         })
     }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Bound,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
 };
 
@@ -20,6 +21,10 @@ struct State {
     /// The revision is the length of the log.
     log: Vec<Change>,
     is_closed: bool,
+    /// The HTTP status with which all requests for a kind fail.
+    failures: BTreeMap<String, u16>,
+    /// The number of requests for each kind.
+    requests: BTreeMap<String, usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -40,24 +45,52 @@ impl Store {
 
     pub(super) fn patch(&self, kind: &str, name: &str, patch: &Value) -> Option<Value> {
         let mut state = self.lock();
-        let (_, object) = state.objects.iter().find(|(key, _)| key[0] == kind && key[1] == name)?;
+        let first = [kind, name, ""].map(str::to_owned);
+        let (_, object) =
+            state.objects.range(first..).next().filter(|(key, _)| key[0] == kind && key[1] == name)?;
         let mut object = Value::clone(object);
         merge(&mut object, patch);
         Some(self.record(&mut state, object, false))
     }
 
-    /// The objects of a kind, and the current revision.
-    pub(super) fn list(&self, kind: &str) -> (Vec<Value>, usize) {
-        let state = self.lock();
-        let objects = state.objects.iter().filter(|(key, _)| key[0] == kind);
-        (objects.map(|(_, object)| Value::clone(object)).collect(), state.log.len())
+    /// Up to `limit` matching objects of a kind that sort after a name and namespace, and the current revision.
+    pub(super) fn list(
+        &self,
+        [kind, name, namespace]: [&str; 3],
+        limit: usize,
+        matches: impl Fn(&Value) -> bool,
+    ) -> (Vec<Value>, usize) {
+        let (state, after) = (self.lock(), Bound::Excluded([kind, name, namespace].map(str::to_owned)));
+        let objects = state.objects.range((after, Bound::Unbounded)).take_while(|(key, _)| key[0] == kind);
+        let objects = objects.map(|(_, object)| &**object).filter(|object| matches(object));
+        (objects.take(limit).cloned().collect(), state.log.len())
     }
 
-    /// Waits for changes after this revision. Returns `None` once the store is closed.
-    pub(super) fn changes_after(&self, revision: usize) -> Option<Vec<Change>> {
+    /// Waits for changes after this revision. Returns `None` once the store is closed, or the watched kind fails.
+    pub(super) fn changes_after(&self, kind: &str, revision: usize) -> Option<Vec<Change>> {
+        let is_open = |state: &State| !state.is_closed && !state.failures.contains_key(kind);
         let state =
-            self.changed.wait_while(self.lock(), |state| !state.is_closed && state.log.len() <= revision);
-        state.ok().filter(|state| !state.is_closed).map(|state| state.log[revision..].to_vec())
+            self.changed.wait_while(self.lock(), |state| is_open(state) && state.log.len() <= revision);
+        state.ok().filter(|state| is_open(state)).map(|state| state.log[revision..].to_vec())
+    }
+
+    pub(super) fn fail(&self, kind: &str, code: Option<u16>) {
+        match code {
+            Some(code) => self.lock().failures.insert(kind.to_owned(), code),
+            None => self.lock().failures.remove(kind),
+        };
+        self.changed.notify_all();
+    }
+
+    /// Counts a request, and returns the status with which it fails.
+    pub(super) fn admit(&self, kind: &str) -> Result<(), u16> {
+        let mut state = self.lock();
+        *state.requests.entry(kind.to_owned()).or_default() += 1;
+        state.failures.get(kind).copied().map_or(Ok(()), Err)
+    }
+
+    pub(super) fn requests(&self, kind: &str) -> usize {
+        self.lock().requests.get(kind).copied().unwrap_or_default()
     }
 
     pub(super) fn close(&self) {
