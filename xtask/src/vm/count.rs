@@ -104,7 +104,7 @@ enum Nic {
     Veth,
     /// virtio-net, which segments TCP but not VXLAN.
     Virtio,
-    /// virtio-net with the UDP tunnel offload. Needs Linux 6.17 on this host, and runs the newest kernel only.
+    /// virtio-net that also segments UDP tunnel packets. Needs taps with that offload, and runs the newest kernel only.
     VirtioTunnel,
 }
 

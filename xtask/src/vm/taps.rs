@@ -16,15 +16,16 @@ pub(super) const MACS: [&str; 4] =
     ["52:54:00:12:01:01", "52:54:00:12:01:02", "52:54:00:12:01:03", "52:54:00:12:01:04"];
 /// The Debian release whose QEMU has the UDP tunnel offload (QEMU 10.2).
 const NEXT_RELEASE: &str = "forky";
-/// The device properties of that offload.
-const TUNNEL: &str = ",host_tunnel=on,host_tunnel_csum=on,guest_tunnel=on,guest_tunnel_csum=on";
+/// The device properties of that offload, for sending only: with QEMU 11.1, the guest rejects the GSO packets that it
+/// receives ("bad gso"), also those of the kernel's VXLAN device.
+const TUNNEL: &str = ",host_tunnel=on,host_tunnel_csum=on,guest_tunnel=off,guest_tunnel_csum=off";
 
 /// The host side of a VM's NICs; removed when it is dropped.
 pub(super) struct Taps {
     underlay: Underlay,
     /// The host CPU that runs the VM.
     cpu: usize,
-    /// Whether the NICs also segment and merge UDP tunnel packets.
+    /// Whether the NICs also segment UDP tunnel packets.
     tunnel: bool,
 }
 
