@@ -16,6 +16,19 @@ use crate::{
 pub struct MacPair([u8; 8], [u8; 4]);
 
 impl MacPair {
+    /// The pair of two `MacAddr::word`s.
+    #[inline(always)]
+    pub const fn new(dst: u64, src: u64) -> Self {
+        Self((dst | src << 48).to_le_bytes(), ((src >> 16) as u32).to_le_bytes())
+    }
+
+    /// Replaces both addresses, with two stores.
+    #[inline(always)]
+    pub const fn set(&mut self, to: &Self) {
+        self.0 = u64::from_ne_bytes(to.0).to_ne_bytes();
+        self.1 = u32::from_ne_bytes(to.1).to_ne_bytes();
+    }
+
     /// The destination, as `MacAddr::word`.
     #[inline(always)]
     pub const fn dst(self) -> u64 {

@@ -39,7 +39,6 @@ impl Addresses {
     /// Reads them from the linear data; `None` for a frame that is never routed directly.
     #[inline(always)]
     fn of(pkt: &Packet<'_>) -> Option<Self> {
-        let has_probe_ports = |ports| u32::from_ne_bytes(ports) == u32::from_ne_bytes(PROBE_PORTS);
         match pkt.at::<Eth>(0).ok()?.ethertype {
             ethertype::IPV4 => {
                 let frame = pkt.at::<FrameV4>(0).ok()?;
@@ -56,6 +55,22 @@ impl Addresses {
             _ => None,
         }
     }
+
+    /// Like `of`, for the most common packets only: TCP and UDP over IPv4, other than probes. The code that is inlined
+    /// after this call needs no branches for the rest.
+    #[inline(always)]
+    fn of_common(frame: &FrameV4) -> Option<Self> {
+        (frame.protocol().is_some() && !has_probe_ports(frame.ports)).then(|| Self {
+            src: Ip16::v4(frame.from),
+            dst: Ip16::v4(frame.to),
+            is_probe: false,
+        })
+    }
+}
+
+#[inline(always)]
+const fn has_probe_ports(ports: [u8; 4]) -> bool {
+    u32::from_ne_bytes(ports) == u32::from_ne_bytes(PROBE_PORTS)
 }
 
 /// The route into the directly routed network that has an address. Of a pod network it covers only this node's pod CIDRs.

@@ -7,8 +7,8 @@ use network_types::{ip::Ipv4Hdr, udp::UdpHdr, vxlan::VxlanHdr};
 use super::{FLAG_VNI, OuterV4, OuterV6, Via, encrypted, fold, ipv4_bytes, sum};
 use crate::{
     Ip16, MacAddr,
-    copy::{copy, copy_words},
-    fast_path::MacPair,
+    copy::copy_words,
+    fast_path::{FrameV4, MacPair},
     header::{Eth, Header as _, ethertype, protocol},
     map::map_type,
 };
@@ -164,10 +164,8 @@ impl Vtep {
 
     /// Addresses a frame to the next hop.
     #[inline(always)]
-    pub fn write_macs(&self, eth: &mut Eth) {
-        let template = Eth::of(&self.outer);
-        copy(&mut eth.dst, &template.dst);
-        copy(&mut eth.src, &template.src);
+    pub fn write_macs(&self, macs: &mut MacPair) {
+        macs.set(&FrameV4::of(&self.outer).macs);
     }
 
     /// Whether it is reached over IPv6.

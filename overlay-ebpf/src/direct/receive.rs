@@ -2,7 +2,7 @@
 
 use overlay_common::{
     Counter, DropReason, Ip16,
-    fast_path::{FrameV4, FrameV6},
+    fast_path::{FrameV4, FrameV6, MacPair},
     header::{Eth, Header as _, ethertype},
     map::{Fdb, Route},
 };
@@ -26,25 +26,29 @@ pub(crate) const PROBE: Outcome = -22;
 #[unsafe(export_name = "direct_receive")]
 #[inline(never)]
 pub(crate) extern "C" fn check(skb: Skb) -> Outcome {
-    stage::run(skb, |pkt, context| match pull_headers(pkt) {
-        Some(pkt) => receive(pkt, &mut context.hop),
-        None => Ok(NOT_DIRECT),
+    stage::run(skb, |pkt, context| {
+        if !pkt.is_for_host() || pkt.has_vlan_tag() {
+            return Ok(NOT_DIRECT);
+        }
+        if let Some(addresses) = pkt.at(0).ok().and_then(Addresses::of_common) {
+            return receive(pkt, &addresses, &mut context.hop);
+        }
+        let Some(pkt) = pull_headers(pkt) else { return Ok(NOT_DIRECT) };
+        let Some(addresses) = Addresses::of(&pkt) else { return Ok(NOT_DIRECT) };
+        receive(pkt, &addresses, &mut context.hop)
     })
 }
 
-/// Makes the addresses of a frame for this host readable.
+/// Makes the addresses of a frame readable.
 #[inline(always)]
 fn pull_headers(pkt: Packet<'_>) -> Option<Packet<'_>> {
-    if !pkt.is_for_host() || pkt.has_vlan_tag() {
-        return None;
-    }
     let pkt = pkt.pull(FrameV4::LEN).ok()?;
     if pkt.at::<Eth>(0).ok()?.ethertype == ethertype::IPV6 { pkt.pull(FrameV6::LEN).ok() } else { Some(pkt) }
 }
 
 #[inline(always)]
-fn receive(mut pkt: Packet<'_>, hop: &mut Hop) -> Result<Outcome, DropReason> {
-    let Some(Addresses { src, dst, is_probe }) = Addresses::of(&pkt) else { return Ok(NOT_DIRECT) };
+fn receive(mut pkt: Packet<'_>, addresses: &Addresses, hop: &mut Hop) -> Result<Outcome, DropReason> {
+    let Addresses { src, dst, is_probe } = *addresses;
     if is_own_vtep(dst) || src.is_link_local() {
         return Ok(NOT_DIRECT);
     }
@@ -63,14 +67,14 @@ fn receive(mut pkt: Packet<'_>, hop: &mut Hop) -> Result<Outcome, DropReason> {
         hop.fdb = node;
         return Ok(PROBE);
     }
-    hop.src = mac;
-    (hop.dst, hop.fdb) = maps::endpoint(Network::of_route(route), dst).ok_or(DropReason::UnknownMac)?;
+    let owner;
+    (owner, hop.fdb) = maps::endpoint(Network::of_route(route), dst).ok_or(DropReason::UnknownMac)?;
     match hop.fdb.delivery() {
         Fdb::PEER => {}
         Fdb::GATEWAY => return Err(DropReason::ForGateway),
         _ => return Err(DropReason::SplitHorizon),
     }
-    hop.write_macs(pkt.at_mut::<Eth>(0)?);
+    pkt.at_mut::<FrameV4>(0)?.macs.set(&MacPair::new(owner, mac));
     maps::count(Counter::FromDirect);
     Ok(ACCEPTED)
 }

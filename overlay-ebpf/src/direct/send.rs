@@ -5,7 +5,6 @@ use overlay_common::{
     Counter, DropReason, Ip16, MacAddr,
     direct::DirectKey,
     fast_path::{FrameV4, FrameV6},
-    header::Eth,
     map::{Fdb, Port},
     mark,
 };
@@ -29,7 +28,32 @@ pub(crate) fn try_send(pkt: &Packet<'_>, port: &Port, vni: u32, fdb: Fdb) -> Res
     if port.flags & Port::DIRECT == 0 || vni != port.vni() {
         return Ok(false);
     }
-    Ok(stage::result(send(pkt.skb(), fdb.word()))? == SENT)
+    let outcome = if is_common(pkt, port, fdb) {
+        send_common(pkt.skb(), fdb.to(), vni)
+    } else {
+        send(pkt.skb(), fdb.word())
+    };
+    Ok(stage::result(outcome)? == SENT)
+}
+
+/// Whether a frame passes the checks of `path` without a lookup: it is from the port's IPv4 address to an endpoint
+/// whose MAC address follows from its own.
+#[inline(always)]
+fn is_common(pkt: &Packet<'_>, port: &Port, fdb: Fdb) -> bool {
+    let Ok(frame) = pkt.at::<FrameV4>(0) else { return false };
+    let Some(Addresses { src, dst, .. }) = Addresses::of_common(frame) else { return false };
+    fdb.flags() & Fdb::ENCRYPTED == 0
+        && frame.macs.is_from(&port.macs[0])
+        && port.is_first(0, src)
+        && is_derived(dst, frame.macs.dst(), fdb)
+}
+
+/// Like `send`, for a frame that has passed `is_common`.
+#[unsafe(export_name = "direct_send_common")]
+#[inline(never)]
+extern "C" fn send_common(skb: Skb, vtep_index: u32, vni: u32) -> Outcome {
+    let ctx = TcContext::new(skb);
+    transmit(Packet::new(&ctx), DirectKey { vni, vtep_index: vtep_index as u16, version: 4 })
 }
 
 #[unsafe(export_name = "direct_send")]
@@ -37,17 +61,15 @@ pub(crate) fn try_send(pkt: &Packet<'_>, port: &Port, vni: u32, fdb: Fdb) -> Res
 extern "C" fn send(skb: Skb, fdb: u64) -> Outcome {
     let ctx = TcContext::new(skb);
     let pkt = Packet::new(&ctx);
-    match Fdb::from_word(fdb) {
-        Some(fdb) if is_direct(&pkt, fdb) == Some(true) => {
-            transmit(pkt, fdb.to()).unwrap_or_else(|reason| reason as Outcome)
-        }
-        _ => ENCAPSULATE,
+    match Fdb::from_word(fdb).and_then(|fdb| path(&pkt, fdb)) {
+        Some(key) => transmit(pkt, key),
+        None => ENCAPSULATE,
     }
 }
 
-/// Whether the path carries direct packets now, and the receiver would rebuild this frame from its IP addresses.
+/// The direct path of a frame, if the receiver would rebuild the frame from its IP addresses.
 #[inline(always)]
-fn is_direct(pkt: &Packet<'_>, fdb: Fdb) -> Option<bool> {
+fn path(pkt: &Packet<'_>, fdb: Fdb) -> Option<DirectKey> {
     let (port, Addresses { src, dst, is_probe }) = (maps::port(pkt.ifindex()).ok()?, Addresses::of(pkt)?);
     let macs = pkt.at::<FrameV4>(0).ok()?.macs;
     if is_probe || fdb.flags() & Fdb::ENCRYPTED != 0 || !macs.is_from(&port.macs[0]) || !port.is_own(src) {
@@ -60,18 +82,13 @@ fn is_direct(pkt: &Packet<'_>, fdb: Fdb) -> Option<bool> {
     }
     let key =
         DirectKey { vni: port.vni(), vtep_index: fdb.to() as u16, version: if src.is_v4() { 4 } else { 6 } };
-    Some(
-        maps::is_direct_path(&key)
-            && maps::vtep(fdb.to()).ok()?.is_on_link()
-            && is_owner(Network::of(port), dst, macs.dst(), fdb),
-    )
+    is_owner(Network::of(port), dst, macs.dst(), fdb).then_some(key)
 }
 
 /// Whether an IP address belongs to the destination of a frame. Otherwise the other host would take the packet as its own.
 #[inline(always)]
 fn is_owner(network: Network<'_>, ip: Ip16, mac: u64, fdb: Fdb) -> bool {
-    if fdb.flags() & Fdb::HAS_IPV4 != 0 && MacAddr::from_mapped_ipv4(ip).is_some_and(|own| own.word() == mac)
-    {
+    if is_derived(ip, mac, fdb) {
         return true;
     }
     match maps::neigh(network, ip) {
@@ -80,13 +97,27 @@ fn is_owner(network: Network<'_>, ip: Ip16, mac: u64, fdb: Fdb) -> bool {
     }
 }
 
-/// Addresses the frame to the node. The MAC address is fresh, because a path expires without the agent.
+/// Whether an FDB entry confirms the IPv4 address that its MAC address is derived from.
 #[inline(always)]
-fn transmit(mut pkt: Packet<'_>, vtep_index: u32) -> Result<Outcome, DropReason> {
-    let vtep = maps::vtep(vtep_index)?;
-    vtep.write_macs(pkt.at_mut::<Eth>(0)?);
+fn is_derived(ip: Ip16, mac: u64, fdb: Fdb) -> bool {
+    fdb.flags() & Fdb::HAS_IPV4 != 0 && MacAddr::from_mapped_ipv4(ip).is_some_and(|own| own.word() == mac)
+}
+
+/// Sends the frame to the node if the path carries direct packets now. The node's MAC address is fresh, because a path
+/// expires without the agent.
+#[inline(always)]
+fn transmit(mut pkt: Packet<'_>, key: DirectKey) -> Outcome {
+    let vtep_index = u32::from(key.vtep_index);
+    let Ok(vtep) = maps::vtep(vtep_index) else { return ENCAPSULATE };
+    if !vtep.is_on_link() || !maps::is_direct_path(&key) {
+        return ENCAPSULATE;
+    }
+    let Ok(frame) = pkt.at_mut::<FrameV4>(0) else { return ENCAPSULATE };
+    vtep.write_macs(&mut frame.macs);
     pkt.set_mark(mark::to_vtep(vtep_index));
-    let _accepted = helpers::redirect(pkt, vtep.via.ifindex)?;
+    if let Err(reason) = helpers::redirect(pkt, vtep.via.ifindex) {
+        return reason as Outcome;
+    }
     maps::count(Counter::ToDirect);
-    Ok(SENT)
+    SENT
 }

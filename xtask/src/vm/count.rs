@@ -25,14 +25,14 @@ use super::{
     taps::Taps,
 };
 use crate::{
-    build,
+    build, interrupt,
     setup::{self, Group},
     test::Count,
     ui::{self, Progress},
 };
 
 /// The default modes, in the order of the table.
-const MODES: [&str; 16] = [
+const MODES: [&str; 17] = [
     "hosts",
     "routed",
     "redirect",
@@ -41,6 +41,7 @@ const MODES: [&str; 16] = [
     "cilium",
     "docker",
     "ours",
+    "direct",
     "netkit",
     "service",
     "joined",
@@ -51,7 +52,7 @@ const MODES: [&str; 16] = [
     "secret",
 ];
 /// The default modes with NICs.
-const NIC_MODES: [&str; 7] = ["hosts", "routed", "redirect", "headers", "bridge", "docker", "ours"];
+const NIC_MODES: [&str; 8] = ["hosts", "routed", "redirect", "headers", "bridge", "docker", "ours", "direct"];
 /// The modes that count one node alone. They need NICs, and have workloads of their own.
 const FORWARDING: [&str; 4] = ["nodeport", "nodeport-xdp", "kube-proxy", "kube-proxy-nft"];
 /// The modes that have a budget.
@@ -156,7 +157,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     setup::ensure(&groups)?;
     build::overlay(false)?;
     let [program] = build::bench_programs(["paths"])?;
-    let counted = count_on_kernels(&kernels, &modes, &program, &options)?;
+    // Ctrl-C ends QEMU, and this process then removes the taps.
+    interrupt::catch()?;
+    let counted = count_on_kernels(&kernels, &modes, &program, &options);
+    interrupt::check()?;
+    let counted = counted?;
     for (series, counts) in &counted {
         report::print(series, counts);
     }
@@ -245,6 +250,9 @@ fn count_on(series: &'static str, modes: &[&str], program: &Path, options: &Opti
     let machine = Machine { image: &image, disk: disk.as_deref(), clock: Some(Clock::Counts) };
     let mut output = Vec::new();
     let failures = machine::run_with(taps.as_ref(), &kernel, machine, |line| {
+        if line.starts_with("count: ") {
+            println!("{series}  {line}");
+        }
         if !counts.read(line) {
             output.push(line.to_owned());
         }

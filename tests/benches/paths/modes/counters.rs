@@ -21,7 +21,16 @@ impl Counters {
 
     /// Frames that containers sent to VTEPs.
     pub(super) fn to_underlay(&self) -> Result<u64> {
-        let values = self.0.get(&(Counter::ToUnderlay as u32), 0).context("cannot read COUNTERS")?;
+        self.sum(Counter::ToUnderlay)
+    }
+
+    /// Packets that containers sent to other nodes without outer headers.
+    pub(super) fn to_direct(&self) -> Result<u64> {
+        self.sum(Counter::ToDirect)
+    }
+
+    fn sum(&self, counter: Counter) -> Result<u64> {
+        let values = self.0.get(&(counter as u32), 0).context("cannot read COUNTERS")?;
         Ok(values.iter().sum())
     }
 }

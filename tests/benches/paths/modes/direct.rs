@@ -7,11 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
-use overlay_lab::{
-    Host, Lab,
-    docker::{CONVERGE_TIMEOUT, until},
-    inside,
-};
+use overlay_lab::{Host, inside};
 use rustix::{
     io::read,
     net::{AddressFamily, SocketFlags, SocketType, eth, socket_with},
@@ -22,18 +18,6 @@ use super::Ends;
 /// The payload of the test datagrams.
 const MARKER: &[u8] = b"is this routed directly?";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Waits until each node routes directly to the other.
-pub(super) fn wait(lab: &Lab) -> Result<()> {
-    lab.hosts.iter().try_for_each(|host| until("the pair is direct", CONVERGE_TIMEOUT, || is_direct(host)))
-}
-
-fn is_direct(host: &Host) -> Result<()> {
-    let nodes = host.query(&["node", "list"])?;
-    let mut peers = nodes.as_array().into_iter().flatten().filter(|node| node["name"] != host.name.as_str());
-    ensure!(peers.any(|peer| peer["routing"] == "direct"), "the nodes of {} are {nodes}", host.name);
-    Ok(())
-}
 
 /// Captures a request and its reply on the server's host, and fails if one of them has outer headers.
 pub(super) fn check_wire(host: &Host, ends: &Ends) -> Result<()> {

@@ -6,7 +6,10 @@ use std::{
 };
 
 use anyhow::{Result, bail};
-use overlay_lab::{Lab, Options, Service};
+use overlay_lab::{
+    Lab, Options, Service,
+    direct::{AUTO, wait_direct},
+};
 
 use super::{Ends, Mode, counters::Counters, direct};
 use crate::veth;
@@ -38,7 +41,7 @@ impl Ours {
             lab.cluster.networks[1].options.push_str("gateways = [\"10.92.0.254\"]\n");
         }
         if name == "direct" {
-            lab.cluster.networks[0].options.push_str("routing = \"auto\"\n");
+            lab.cluster.networks[0].options.push_str(AUTO);
         }
         if name == "secret" {
             lab.declare_keys()?;
@@ -72,7 +75,7 @@ impl Ours {
             bail!("the containers cannot reach each other:\n{}", lab.hosts[0].log_tail());
         }
         if name == "direct" {
-            direct::wait(&lab)?;
+            wait_direct(&[&lab.hosts[0], &lab.hosts[1]])?;
         }
         let counters = Counters::open(&lab.hosts[0].pin_dir)?;
         Ok(Self { lab, name, counters })
@@ -130,7 +133,8 @@ impl Mode for Ours {
 
     fn path_packets(&self) -> Result<u64> {
         match self.name {
-            "direct" | "hosts-xdp" => veth::tx_packets(&self.lab.hosts[0].netns, "eth0"),
+            "direct" => self.counters.to_direct(),
+            "hosts-xdp" => veth::tx_packets(&self.lab.hosts[0].netns, "eth0"),
             _ => self.counters.to_underlay(),
         }
     }

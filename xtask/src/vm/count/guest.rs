@@ -28,6 +28,8 @@ const NEEDS: [(&str, &[&str], &[&str]); 4] = [
     ("pktgen", &["pktgen"], &[]),
     ("iperf3", &[], &["iperf3"]),
 ];
+/// Keeps khugepaged from copying memory during a window.
+const QUIET: &str = "echo 86400000 > /sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs\n";
 /// Lets `perf` read kernel symbols and sample without throttling.
 const PROFILING: &str = "echo 0 > /proc/sys/kernel/kptr_restrict\n\
                          echo -1 > /proc/sys/kernel/perf_event_paranoid\n\
@@ -45,7 +47,7 @@ pub(super) fn make(
     let arguments = format!("--count {} --modes {}{profile}", workloads.join(","), modes.join(","));
     let nics =
         (options.nic != Nic::Veth).then(|| format!("export {UNDERLAY_NICS}='{}'\n", taps::MACS.join(" ")));
-    let prelude = nics.unwrap_or_default() + profiling;
+    let prelude = nics.unwrap_or_default() + QUIET + profiling;
     if modes.iter().any(|mode| DOCKER_MODES.contains(mode) || FORWARDING.contains(mode)) {
         let command = format!("'{}' {arguments}", program.display());
         return with_disk(kernel, modes, program, &prelude, &command);
