@@ -24,7 +24,10 @@ use std::{net::IpAddr, path::PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 
-pub(crate) use self::engines::{SharedEngines, inside};
+pub(crate) use self::{
+    counters::Counters,
+    engines::{SharedEngines, inside},
+};
 
 /// The names of all modes, in the order of the report.
 pub(crate) const ALL: [&str; 21] = [

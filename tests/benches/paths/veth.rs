@@ -53,17 +53,8 @@ pub(crate) fn tx_packets(netns: &Netns, ifname: &str) -> Result<u64> {
         .with_context(|| format!("`ip` printed no packet count for {ifname} in {}", netns.name()))
 }
 
-/// The RX packet count of a device in a namespace.
-pub(crate) fn rx_packets(netns: &Netns, ifname: &str) -> Result<u64> {
-    parse_packets(&netns.ip(&format!("-json -stats link show dev {ifname}"))?, "rx")
-}
-
 /// The TX packet count of the first device in the output of `ip -json -stats link`.
 pub(crate) fn parse_tx_packets(text: &str) -> Result<u64> {
-    parse_packets(text, "tx")
-}
-
-fn parse_packets(text: &str, direction: &str) -> Result<u64> {
     let value: Value = serde_json::from_str(text).context("`ip` printed no JSON")?;
-    value[0]["stats64"][direction]["packets"].as_u64().context("`ip` printed no count")
+    value[0]["stats64"]["tx"]["packets"].as_u64().context("`ip` printed no count")
 }

@@ -14,13 +14,17 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use etherparse::PacketBuilder;
 use nix::sys::socket::{setsockopt, sockopt::UdpGsoSegment};
-use overlay_lab::kubernetes::{Cluster, Endpoint, PodNetwork, ProxyMode, Service, addresses, kube_proxy};
+use overlay_common::Counter;
+use overlay_lab::{
+    Netns,
+    kubernetes::{Cluster, Endpoint, PodNetwork, ProxyMode, Service, addresses, kube_proxy},
+};
 
 use super::{
     pktgen::{COUNT, Pktgen, Sink, next_hop},
     windows::{Meter, minimum, windows},
 };
-use crate::{modes::Ends, veth};
+use crate::modes::{Counters, Ends};
 
 /// Our agent with TC and with XDP, and kube-proxy's iptables and nftables modes over the kernel's VXLAN device.
 pub(crate) const MODES: [&str; 4] = ["nodeport", "nodeport-xdp", "kube-proxy", "kube-proxy-nft"];
@@ -34,6 +38,9 @@ const FLOWS: RangeInclusive<u16> = 20_000..=20_015;
 const BURST: u64 = 32;
 /// A MAC address that no NIC has.
 const NOBODY: &str = "02:00:00:00:de:ad";
+/// Columns of `/proc/net/dev`.
+const RX_PACKETS: usize = 1;
+const TX_PACKETS: usize = 9;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the figures `forward` and, for our agent, `flood`.
@@ -55,9 +62,7 @@ fn start(proxy: Option<ProxyMode>, xdp: bool) -> Result<Cluster> {
     let network = if proxy.is_some() { PodNetwork::Bridge } else { PodNetwork::Overlay };
     let mut cluster = Cluster::new("count", 2, network)?;
     if xdp {
-        let config = cluster.lab.hosts[0].config();
-        let settings = "[node]\nunderlay_mode = \"xdp\"\nxdp_load_balancing = true\n";
-        fs::write(&config, fs::read_to_string(&config)?.replace("[node]\n", settings))?;
+        cluster.lab.hosts[0].set_xdp(true)?;
     }
     match proxy {
         Some(mode) => {
@@ -91,6 +96,10 @@ fn forward(cluster: &Cluster, meter: Meter) -> Result<()> {
     let pktgen = Pktgen { netns: cluster.outside.path(), to, mac, source_ports: FLOWS, burst: BURST };
     pktgen.send()?;
     sink.drain()?;
+    if meter.mode == "nodeport-xdp" {
+        let sent = Counters::open(&cluster.lab.hosts[0].pin_dir)?.sum(Counter::XdpTx)?;
+        ensure!(sent >= COUNT, "XDP forwarded {sent} of {COUNT} packets");
+    }
     let to_nobody = Pktgen { mac: NOBODY.to_owned(), ..pktgen.clone() };
     let generator = minimum(&windows(|| to_nobody.send())?);
     // An agent would repair the neighbour entry.
@@ -98,16 +107,22 @@ fn forward(cluster: &Cluster, meter: Meter) -> Result<()> {
     let (node, peer) = (cluster.node(0), cluster.node(1));
     node.ip(&format!("neigh replace {} lladdr {NOBODY} dev eth0 nud permanent", addresses::node(1).v4))?;
     let counted = meter.least_beyond(generator, "forward", || {
-        let before = (veth::tx_packets(node, "eth0")?, veth::rx_packets(peer, "eth0")?);
+        let before = (packets(node, TX_PACKETS)?, packets(peer, RX_PACKETS)?);
         let cost = pktgen.send()?;
-        let (sent, received) =
-            (veth::tx_packets(node, "eth0")? - before.0, veth::rx_packets(peer, "eth0")? - before.1);
+        let (sent, received) = (packets(node, TX_PACKETS)? - before.0, packets(peer, RX_PACKETS)? - before.1);
         // The driver counts a packet when it frees it, which may be in the next batch.
         ensure!(sent + BURST >= COUNT, "the node forwarded {sent} of {COUNT} packets");
         ensure!(received < BURST, "the backend's node received {received} packets, which were counted too");
         Ok(cost)
     });
     pause_agents(cluster, false).and(counted)
+}
+
+/// A counter of a host's `eth0`. Running `ip` for it would show in the profile.
+fn packets(host: &Netns, column: usize) -> Result<u64> {
+    let text = host.enter(|| fs::read_to_string("/proc/thread-self/net/dev"))??;
+    let row = text.lines().find_map(|line| line.trim_start().strip_prefix("eth0:"));
+    Ok(row.and_then(|row| row.split_whitespace().nth(column)).context("the host has no eth0")?.parse()?)
 }
 
 fn pause_agents(cluster: &Cluster, paused: bool) -> Result<()> {

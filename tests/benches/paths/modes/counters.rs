@@ -7,11 +7,11 @@ use aya::maps::{Map, MapData, PerCpuArray};
 use overlay_common::Counter;
 
 /// The counters of a host.
-pub(super) struct Counters(PerCpuArray<MapData, u64>);
+pub(crate) struct Counters(PerCpuArray<MapData, u64>);
 
 impl Counters {
     /// Opens the counters under a pin directory.
-    pub(super) fn open(pin_dir: &Path) -> Result<Self> {
+    pub(crate) fn open(pin_dir: &Path) -> Result<Self> {
         let path = pin_dir.join("maps/COUNTERS");
         let data = MapData::from_pin(&path).with_context(|| format!("cannot open {}", path.display()))?;
         Ok(Self(
@@ -29,7 +29,8 @@ impl Counters {
         self.sum(Counter::ToDirect)
     }
 
-    fn sum(&self, counter: Counter) -> Result<u64> {
+    /// A counter's sum over all CPUs.
+    pub(crate) fn sum(&self, counter: Counter) -> Result<u64> {
         let values = self.0.get(&(counter as u32), 0).context("cannot read COUNTERS")?;
         Ok(values.iter().sum())
     }
