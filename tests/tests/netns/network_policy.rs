@@ -244,7 +244,9 @@ fn the_first_packet_of_a_new_endpoint_meets_its_policy() {
                 socket.send_to(b"x", (v4(1), port)).expect("sent");
             }
         });
-        batch.iter().for_each(|_| _ = allowed.recv(&mut [0]).expect("the control arrives"));
+        for _ in batch {
+            allowed.recv(&mut [0]).expect("the control arrives");
+        }
     }
     forbidden.set_nonblocking(true).expect("set");
     assert!(forbidden.recv(&mut [0]).is_err(), "a forbidden datagram has arrived");

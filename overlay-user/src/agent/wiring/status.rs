@@ -1,5 +1,7 @@
 //! Combines the health of all parts into the node's status and readiness.
 
+use std::{cell::LazyCell, collections::BTreeSet};
+
 use overlay_common::ABI_VERSION;
 
 use super::Agent;
@@ -132,7 +134,7 @@ impl Agent {
         let Some(cluster) = self.state.cluster() else { return };
         let all =
             || cluster.policies.iter().flat_map(|(name, policy)| counters(name, policy)).map(|(.., id)| id);
-        let known = std::cell::LazyCell::new(|| all().collect::<std::collections::BTreeSet<_>>());
+        let known = LazyCell::new(|| all().collect::<BTreeSet<_>>());
         if let Err(error) = self.reconciler.datapath.retain_rule_hits(|counter| known.contains(&counter)) {
             tracing::warn!(%error, "cannot delete the counters of former policy rules");
         }

@@ -118,12 +118,16 @@ impl State {
     pub(super) fn apply_pod_changes(&mut self, changes: PodChanges) {
         let Some(cluster) = &mut self.cluster else { return };
         for (ip, pod) in changes {
-            pod.iter().for_each(|pod| self.named_ports.add(pod));
+            if let Some(pod) = &pod {
+                self.named_ports.add(pod);
+            }
             let before = match pod {
                 Some(pod) => cluster.pods.insert(ip, pod),
                 None => cluster.pods.remove(&ip),
             };
-            before.iter().for_each(|pod| self.named_ports.remove(pod));
+            if let Some(pod) = before {
+                self.named_ports.remove(&pod);
+            }
         }
     }
 

@@ -16,9 +16,12 @@ use crate::{
 
 const ALL_PORTS: [u16; 2] = [0, u16::MAX];
 
+/// The name, protocol and number of a pod's port.
+type NamedPort = (ArcStr, Protocol, u16);
+
 /// For each named port, how many pod addresses have it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::tables::state) struct NamedPorts(BTreeMap<(ArcStr, Protocol, u16), usize>);
+pub(in crate::tables::state) struct NamedPorts(BTreeMap<NamedPort, usize>);
 
 impl NamedPorts {
     pub(in crate::tables::state) fn of(cluster: &Cluster) -> Self {
@@ -69,7 +72,7 @@ pub(super) struct Compiler<'c> {
     pub(super) lists: BTreeMap<PolicyId, Vec<Rule>>,
     pub(super) sets: BTreeMap<PolicyId, Set<'c>>,
     /// The lists by what they were compiled from, since the replicas of a service share theirs.
-    known: BTreeMap<(Vec<&'c str>, Direction, &'c [(ArcStr, Protocol, u16)]), PolicyId>,
+    known: BTreeMap<(Vec<&'c str>, Direction, &'c [NamedPort]), PolicyId>,
 }
 
 /// One direction of an endpoint.
@@ -77,7 +80,7 @@ pub(super) struct Compiler<'c> {
 struct Subject<'c> {
     network: &'c str,
     direction: Direction,
-    named_ports: &'c [(ArcStr, Protocol, u16)],
+    named_ports: &'c [NamedPort],
 }
 
 impl<'c> Compiler<'c> {
@@ -88,9 +91,13 @@ impl<'c> Compiler<'c> {
     /// The policies that select an endpoint, with their names.
     pub(super) fn selecting(&self, endpoint: &Endpoint) -> Vec<(&'c str, &'c Policy)> {
         let pod = self.cluster.pod_of(endpoint);
-        let selects = |policy: &Policy| match &policy.subjects {
-            policy::Selector::Pods(selector) => pod.is_some_and(|pod| selector.selects(pod)),
-            selector => selector.selects(self.cluster, endpoint),
+        let selects = |policy: &Policy| {
+            // With thousands of policies, the pod is looked up only once.
+            if let policy::Selector::Pods(selector) = &policy.subjects {
+                pod.is_some_and(|pod| selector.selects(pod))
+            } else {
+                policy.subjects.selects(self.cluster, endpoint)
+            }
         };
         let all = self.cluster.policies.iter().map(|(name, policy)| (name.as_str(), policy));
         all.filter(|(_, policy)| policy.network == endpoint.network && selects(policy)).collect()
@@ -179,12 +186,11 @@ impl<'c> Compiler<'c> {
         for ports in &rule.ports {
             match ports {
                 Ports::Range(protocol, range) => {
-                    add(self, set, protocol.number(), [*range.start(), *range.end()])
+                    add(self, set, protocol.number(), [*range.start(), *range.end()]);
                 }
                 Ports::Icmp => {
-                    [protocol::ICMP, protocol::ICMPV6]
-                        .into_iter()
-                        .for_each(|icmp| add(self, set, icmp, ALL_PORTS));
+                    add(self, set, protocol::ICMP, ALL_PORTS);
+                    add(self, set, protocol::ICMPV6, ALL_PORTS);
                 }
                 Ports::Named(protocol, name) if subject.direction == Direction::Ingress => {
                     let own =

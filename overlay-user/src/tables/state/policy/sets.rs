@@ -1,13 +1,16 @@
 //! Finds the members of the address sets.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
 
 use arcstr::ArcStr;
 use ipnet::IpNet;
 
 use super::{Scope, State};
 use crate::cluster::{
-    Cluster, Endpoint, Protocol,
+    Cluster, Endpoint, PodCidrs, Protocol,
     policy::{Peer, Pod, Selector},
 };
 
@@ -38,7 +41,7 @@ impl State {
         mut add: impl FnMut(IpNet, bool),
     ) {
         if set.port.is_some() || matches!(set.members, Members::Of(Peer::Endpoints(Selector::Pods(_)))) {
-            let visit = |(ip, pod): (&IpAddr, &std::sync::Arc<Pod>)| {
+            let visit = |(ip, pod): (&IpAddr, &Arc<Pod>)| {
                 if set.has_pod(*ip, pod) {
                     add((*ip).into(), true);
                 }
@@ -46,7 +49,7 @@ impl State {
             match scope {
                 Scope::Everything => cluster.pods.iter().for_each(visit),
                 Scope::Pods(ips) => {
-                    ips.iter().filter_map(|ip| cluster.pods.get_key_value(ip)).for_each(visit)
+                    ips.iter().filter_map(|ip| cluster.pods.get_key_value(ip)).for_each(visit);
                 }
                 Scope::Nothing | Scope::Endpoints(_) => {}
             }
@@ -106,14 +109,16 @@ impl State {
             Members::Of(Peer::Nodes) => vteps.for_each(|ip| add(ip.into(), true)),
             Members::Of(Peer::Block { cidr, except }) => {
                 add(cidr.trunc(), true);
-                except.iter().for_each(|prefix| add(prefix.trunc(), false));
+                for prefix in except {
+                    add(prefix.trunc(), false);
+                }
             }
             Members::Of(Peer::Outside) => {
                 for all in [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()] {
                     add(IpNet::new_assert(all, 0), true);
                 }
                 let subnets = networks.iter().filter_map(|name| cluster.networks.get(*name));
-                let pods = cluster.pod_cidrs.get(set.network).into_iter().flat_map(|cidrs| cidrs.others());
+                let pods = cluster.pod_cidrs.get(set.network).into_iter().flat_map(PodCidrs::others);
                 let inside = subnets
                     .flat_map(|network| network.subnets.iter().copied())
                     .chain(pods.map(|(cidr, ..)| cidr));

@@ -23,11 +23,11 @@ use crate::{
 const PORT: Ifindex = Ifindex(10);
 
 fn state(policies: &[&str]) -> State {
-    let mut text = String::from(
+    let mut blocks = vec![String::from(
         "[[node]]\nname = \"h1\"\nvtep = \"10.88.0.1\"\n[[node]]\nname = \"h2\"\nvtep = \"10.88.0.2\"\n",
-    );
+    )];
     for (name, vni) in [("blue", 42), ("red", 43)] {
-        text += &format!("[[network]]\nname = \"{name}\"\nvni = {vni}\nsubnets = [\"10.1.0.0/24\"]\n");
+        blocks.push(format!("[[network]]\nname = \"{name}\"\nvni = {vni}\nsubnets = [\"10.1.0.0/24\"]\n"));
     }
     for (network, name, node, number) in [
         ("blue", "db", "h1", 1),
@@ -35,15 +35,16 @@ fn state(policies: &[&str]) -> State {
         ("blue", "proxy", "h2", 3),
         ("red", "app", "h2", 4),
     ] {
-        text += &format!(
+        blocks.push(format!(
             "[[endpoint]]\nnetwork = \"{network}\"\nnode = \"{node}\"\nname = \"{name}\"\nips = [\"10.1.0.{number}\"]\n"
-        );
+        ));
     }
     for (index, keys) in policies.iter().enumerate() {
-        text +=
-            &format!("[[policy]]\nname = \"p{index}\"\nnetwork = \"blue\"\nfor = \"endpoint:db\"\n{keys}\n");
+        blocks.push(format!(
+            "[[policy]]\nname = \"p{index}\"\nnetwork = \"blue\"\nfor = \"endpoint:db\"\n{keys}\n"
+        ));
     }
-    let cluster = Cluster::parse(&text).expect("valid");
+    let cluster = Cluster::parse(&blocks.concat()).expect("valid");
     let id = cluster.endpoints.keys().next().expect("db").clone();
     let mut state = State::new("h1".into(), 4789);
     for event in [Event::Cluster(cluster), Event::Underlay(underlay())] {
@@ -204,7 +205,9 @@ proptest! {
             let desired = state.tables().expect("tables");
             if let Some((before, after)) = before.zip(touched.and_then(|touched| state.partial_tables(&touched))) {
                 let ops = plan::diff(&after, &installed.restricted_to(&[&before, &after]));
-                ops.iter().for_each(|op| op.apply_to(&mut installed));
+                for op in ops {
+                    op.apply_to(&mut installed);
+                }
                 prop_assert_eq!(&installed, &desired);
             }
             installed = desired;
