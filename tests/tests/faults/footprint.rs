@@ -11,7 +11,7 @@ const MIB: u64 = 1 << 20;
 /// What the maps and the agent of an idle node may take, without the connection table.
 const BUDGET: u64 = 48 * MIB;
 /// The part of it that is reserved for the code of a release build, when a debug build is measured.
-const RELEASE_CODE: u64 = 22 * MIB;
+const RELEASE_CODE: u64 = 27 * MIB;
 /// The maps of the connection table.
 const CONNECTION_TABLE: [&str; 7] =
     ["CONNECTIONS", "CT_CONFIG", "CT_LRU", "CT_LRU_EXTERNAL", "CT_PORTS", "CT_USAGE", "FRAGMENTS"];
