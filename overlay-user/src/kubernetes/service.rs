@@ -136,7 +136,8 @@ impl ServiceFacts {
         let backends = |is_local| candidates.select(node, is_local, protocol);
         let (node_port, external_ips) = (port(service_port.node_port), self.external_ips(vip.ip(), node));
         let is_exposed = node_port.is_some() || !external_ips.is_empty();
-        let is_short_circuited = is_exposed && self.external_is_local;
+        // Through the host a pod would get the node's address, which every policy admits.
+        let is_short_circuited = is_exposed && (self.external_is_local || node.enforces_policies);
         // Only the firewall checks source ranges.
         let unrestricted = external_ips.iter().filter(|(_, range)| range.is_none());
         let own_ips = node.ips.iter().filter(|ip| ip.is_ipv4() == vip.is_ipv4());

@@ -17,6 +17,8 @@ pub(super) struct Location<'a> {
     pub(super) zone: &'a str,
     /// Its `InternalIP` addresses.
     pub(super) ips: &'a [IpAddr],
+    /// Whether it enforces NetworkPolicies.
+    pub(super) enforces_policies: bool,
 }
 
 /// The serving endpoints of a service port. One may be listed twice while it moves between slices.

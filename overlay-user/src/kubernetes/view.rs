@@ -190,7 +190,8 @@ impl View {
         let own = self.objects.node(&self.name);
         let (zone, ips) =
             own.map(|node| (node.zone.as_str(), node.internal_ips.as_slice())).unwrap_or_default();
-        let node = Location { name: &self.name, zone, ips };
+        let node =
+            Location { name: &self.name, zone, ips, enforces_policies: self.settings.enforce_policies };
         let service =
             self.objects.service(key).and_then(|facts| facts.for_node(node, &self.objects.slices_of(key)));
         (ServiceId::namespaced(NETWORK, &key.namespace, &key.name), service)

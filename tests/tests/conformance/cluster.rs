@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 use overlay_lab::{docker::until, figure};
-use overlay_tests::kubernetes::{Lab, Options, SLOW, objects::is_ready, path_from_env, text};
+use overlay_tests::kubernetes::{APPLY, Lab, Options, SLOW, objects::is_ready, path_from_env, text};
 
 use crate::{control, images};
 
 /// The README's command, which turns on network policy.
-const INSTALL: &str = "kubectl apply -k deploy/kubernetes-policy";
+const APPLY_WITH_POLICY: &str = "kubectl apply -k deploy/kubernetes-policy";
 
 const NODES: u8 = 3;
 
@@ -21,7 +21,7 @@ pub(crate) enum Network {
 }
 
 /// Starts the cluster, and waits until its nodes and its DNS server are ready.
-pub(crate) fn up(network: Network) -> Result<Lab> {
+pub(crate) fn up(network: Network, enforces_policies: bool) -> Result<Lab> {
     let name = match network {
         Network::Overlay => "e2e",
         Network::Control => "e2econtrol",
@@ -35,8 +35,9 @@ pub(crate) fn up(network: Network) -> Result<Lab> {
     archives.push(path_from_env("OVERLAY_IMAGE")?);
     lab.start_kubelets(&archives)?;
     images::tag(&lab)?;
+    let apply = if enforces_policies { APPLY_WITH_POLICY } else { APPLY };
     match network {
-        Network::Overlay => lab.sh(INSTALL).and_then(|_| lab.rolled_out())?,
+        Network::Overlay => lab.sh(apply).and_then(|_| lab.rolled_out())?,
         Network::Control => control::install(&lab)?,
     }
     wait_until_ready(&lab, "/api/v1/nodes", NODES.into())?;

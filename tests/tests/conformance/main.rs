@@ -54,7 +54,7 @@ fn run(options: &Options) -> Result<()> {
     let network = if options.control { Network::Control } else { Network::Overlay };
     let tests = selection::select(&e2e::names()?, options.set(), &options.focus)?;
     println!("running {} tests", tests.len());
-    let lab = cluster::up(network)?;
+    let lab = cluster::up(network, options.policy)?;
     let (serial, parallel): (Vec<&str>, Vec<&str>) =
         tests.iter().map(String::as_str).partition(|name| selection::is_serial(name));
     let results = load_balancer::during(&lab, || {

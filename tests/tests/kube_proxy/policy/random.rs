@@ -59,12 +59,22 @@ impl Generator {
         }
     }
 
+    /// A selector without `Exists` and `DoesNotExist`, which the analyzer evaluates only in the policy's own namespace.
+    fn value_selector(&mut self) -> Value {
+        loop {
+            let selector = self.selector();
+            if !selector.to_string().contains("Exist") {
+                return selector;
+            }
+        }
+    }
+
     /// The blocks are outside the pod range, in which the analyzer matches no pod.
     fn peer(&mut self) -> Value {
         match self.0.below(5) {
             0 => json!({ "podSelector": self.selector() }),
             1 => json!({ "namespaceSelector": self.selector() }),
-            2 | 3 => json!({ "namespaceSelector": self.selector(), "podSelector": self.selector() }),
+            2 | 3 => json!({ "namespaceSelector": self.selector(), "podSelector": self.value_selector() }),
             _ => {
                 let mut block = json!({ "cidr": self.pick(&["10.88.0.0/16", "10.88.0.252/30"]) });
                 if let Some(except) = self.pick(&[None, Some("10.88.0.253/32"), Some("10.88.0.254/31")]) {

@@ -89,6 +89,10 @@ fn ingress(cluster: &Cluster) -> Result<()> {
             (near, vip, Service::PORT, is_open),
             (other, vip, Service::PORT, is_open),
             (own, vip, Service::PORT, ALLOWED),
+            // A pod does not pass for its node.
+            (near, addresses::node(0), NODE_PORT, is_open),
+            (own, addresses::node(0), NODE_PORT, ALLOWED),
+            (far, addresses::node(1), NODE_PORT, ALLOWED),
             (cluster.node(0), web, 8081, ALLOWED),
             (cluster.node(1), web, 8080, is_open),
             (own, cluster.pod("other").ips, 8080, ALLOWED),
