@@ -10,6 +10,7 @@ mod handlers;
 mod metrics;
 pub mod monitor;
 mod openapi;
+pub mod policy;
 pub(crate) mod queue;
 mod router;
 pub mod runtime;

@@ -13,6 +13,7 @@ mod man_pages;
 mod manual;
 mod network;
 mod output;
+mod policy;
 mod publish;
 mod resource;
 mod route;
@@ -104,6 +105,7 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         | Command::Endpoint(_)
         | Command::Service(_)
         | Command::Publish(_)
+        | Command::Policy(_)
         | Command::Node(_)
         | Command::Events(_)
         | Command::Connections(_)
@@ -259,6 +261,10 @@ mod tests {
             "publish add 53/udp blue.dns -o json",
             "publish list -o json",
             "publish delete 8080/tcp",
+            "policy add db --network blue --for label:db --allow-from label:app --audit --replace",
+            "policy list -o json",
+            "policy show db",
+            "policy delete db",
             "route add blue red",
             "route list -o json",
             "route delete red blue -o json",

@@ -64,7 +64,7 @@ pub use self::{
         BackendIdentity, Backends, Frontend, InvalidPort, InvalidServiceId, Protocol, Service, ServiceEdit,
         ServiceId, ServicePort, vip_mac,
     },
-    snippet::{endpoint_block, network_block, publish_line, routes_line, service_block},
+    snippet::{endpoint_block, network_block, policy_block, publish_line, routes_line, service_block},
     vteps::Vteps,
 };
 

@@ -25,6 +25,7 @@ mod managers;
 mod names;
 pub(crate) mod options;
 mod plugin;
+mod policy_labels;
 mod publish_label;
 mod saved_node;
 mod server;

@@ -14,6 +14,7 @@ mod join;
 pub mod membership;
 mod options;
 mod pace;
+mod policies;
 mod probe;
 mod query;
 mod retry;

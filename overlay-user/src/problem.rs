@@ -193,6 +193,15 @@ problem_codes! {
     TooManyRules, "too_many_rules", Degraded,
         "the policies of a local endpoint have more rules than fit into a list, so changes of policy are not applied on this node",
         "merge peers under one label, or ports into ranges; until then endpoints keep their last rules, and new ones with a policy get no traffic";
+    PolicyRefused, "policy_refused", Degraded,
+        "a stored policy or the policy labels of a Swarm service cannot be applied as written",
+        "correct the policy or the labels";
+    NodeWithoutPolicy, "node_without_policy", Degraded,
+        "the cluster has policies, and a node runs a version that does not enforce them",
+        "upgrade that node; until then its containers are not protected";
+    PolicyBypassed, "policy_bypassed", Note,
+        "a Swarm service with ingress rules has ports or networks that those rules do not cover",
+        "publish its ports with the label `overlay.publish`, and attach it only to the plugin's networks";
     PolicyUnmatched, "policy_unmatched", Note,
         "a name in a policy matches no endpoint",
         "correct the name, unless its containers are yet to start";

@@ -2,6 +2,7 @@
 
 mod connections;
 mod endpoints;
+mod policies;
 mod resources;
 mod runtime;
 

@@ -58,6 +58,8 @@ pub(super) fn router<C: Control>(control: C, admins: Admins) -> Router {
         .routes(routes!(handlers::published::published_delete))
         .routes(routes!(handlers::routes::routes, handlers::routes::route_create))
         .routes(routes!(handlers::routes::route_delete))
+        .routes(routes!(handlers::policies::policies, handlers::policies::policy_create))
+        .routes(routes!(handlers::policies::policy, handlers::policies::policy_delete))
         .routes(routes!(handlers::network_label))
         .routes(routes!(handlers::notes))
         .routes(routes!(handlers::runtime::attachments))

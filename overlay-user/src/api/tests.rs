@@ -6,6 +6,7 @@ mod connections;
 mod fake;
 mod openapi;
 mod overload;
+mod policy;
 mod runtime;
 mod samples;
 

@@ -5,6 +5,7 @@ mod docker;
 mod key;
 mod network;
 mod parse;
+mod policy;
 mod publish;
 mod route;
 mod service;
@@ -14,6 +15,7 @@ pub(super) use self::{
     docker::{Docker, Gc},
     key::Key,
     network::{Network, NetworkCreate, NetworkUpdate},
+    policy::{Policy, PolicyAdd},
     publish::{Publish, PublishAdd},
     route::{Pair, Route},
     service::{Service, ServiceAdd, ServiceUpdate},
@@ -61,6 +63,9 @@ pub(super) enum Command {
     /// Publish, list and unpublish service ports
     #[command(subcommand, after_help = "Example: overlay publish list")]
     Publish(Publish),
+    /// Add, list, show and delete network policies
+    #[command(subcommand, after_help = "Example: overlay policy list")]
+    Policy(Policy),
     /// Show, check and reserve IP addresses
     #[command(subcommand, after_help = "Example: overlay ipam show blue")]
     Ipam(Ipam),

@@ -5,7 +5,7 @@ use super::{
         self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Node, Output,
         Prefix,
     },
-    connections, key, network, output, publish, resource, route, service, status,
+    connections, key, network, output, policy, publish, resource, route, service, status,
 };
 use crate::{
     api::{
@@ -73,6 +73,7 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             Command::Route(command) => route::run(&client, command).await,
             Command::Endpoint(command) => endpoint(&client, command).await,
             Command::Service(command) => service::run(&client, command).await,
+            Command::Policy(command) => policy::run(&client, command).await,
             Command::Publish(command) => publish::run(&client, command).await,
             Command::Node(Node::List(output)) => {
                 resource::list(&client, "/v1/nodes", *output, output::nodes).await

@@ -8,7 +8,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni};
 
-use super::{Service, ServiceId, ServicePort};
+use super::{Service, ServiceId, ServicePort, policy::PolicyText};
 
 /// The `[[endpoint]]` block that declares this endpoint.
 pub fn endpoint_block<I: Display>(
@@ -76,6 +76,19 @@ pub fn service_block(id: &ServiceId, service: &Service) -> String {
     }
     if let Some(label) = &service.label {
         block.line("label", string(label));
+    }
+    block.0
+}
+
+/// The `[[policy]]` block that declares this policy.
+pub fn policy_block(name: &str, text: &PolicyText) -> String {
+    let mut block = Block::new("policy");
+    block.line("name", string(name));
+    block.line("network", string(&text.network));
+    block.line("for", string(&text.subjects));
+    text.lists().for_each(|(key, rules)| block.line(key, string(rules)));
+    if text.audit {
+        block.line("audit", true);
     }
     block.0
 }

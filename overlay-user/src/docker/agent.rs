@@ -10,7 +10,8 @@ use crate::api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
         EndpointAdd, EndpointInfo, EndpointLabels, Lease, Leased, NetworkCreate, NetworkInfo, NetworkLabel,
-        NodeInfo, Notes, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo,
+        ServicePut,
     },
 };
 
@@ -86,6 +87,12 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// Unpublishes a service port.
     fn unpublish_service(&self, port: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
+    /// All policies.
+    fn policies(&self) -> impl Future<Output = Result<Vec<PolicyInfo>, AgentError>> + Send;
+    /// Adds or replaces a policy.
+    fn put_policy(&self, create: &PolicyCreate) -> impl Future<Output = Result<(), AgentError>> + Send;
+    /// Deletes a policy.
+    fn delete_policy(&self, name: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// Deletes an endpoint.
     fn delete_endpoint(&self, id: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
 }
@@ -292,6 +299,21 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
 
     async fn unpublish_service(&self, port: &str) -> Result<(), AgentError> {
         let path = &format!("/v1/published/{}", segment(port));
+        self.call_once(|client| async move { client.delete(path).await }).await
+    }
+
+    async fn policies(&self) -> Result<Vec<PolicyInfo>, AgentError> {
+        self.call_once(|client| async move { client.get("/v1/policies").await }).await
+    }
+
+    async fn put_policy(&self, create: &PolicyCreate) -> Result<(), AgentError> {
+        self.call_once(|client| async move { client.post("/v1/policies", create, &[], TIMEOUT).await })
+            .await
+            .map(|_: PolicyInfo| ())
+    }
+
+    async fn delete_policy(&self, name: &str) -> Result<(), AgentError> {
+        let path = &format!("/v1/policies/{}", segment(name));
         self.call_once(|client| async move { client.delete(path).await }).await
     }
 

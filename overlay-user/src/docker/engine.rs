@@ -2,6 +2,7 @@
 
 mod membership;
 mod plugins;
+mod specs;
 mod swarm;
 mod tasks;
 
@@ -24,6 +25,7 @@ use serde::de::DeserializeOwned;
 use tokio::{sync::Notify, time::sleep};
 
 pub(super) use self::{
+    specs::{NetworkSpec, ServiceSpec},
     swarm::{Member, Swarm},
     tasks::{Labelled, Services, SwarmService},
 };
@@ -60,6 +62,8 @@ pub(super) struct ContainerName {
     pub(super) name: String,
     /// The service that it is a task of, if any.
     pub(super) service: Option<String>,
+    /// The stack of that service, if any.
+    pub(super) stack: Option<String>,
     /// Its label `overlay.allow-ips`.
     pub(super) allow_ips: Option<AllowIps>,
 }
@@ -266,8 +270,15 @@ impl Dockerd {
                 Some((value, image)) => allow_ips(&docker, &image, value).await,
                 None => None,
             };
-            let service = labels.remove("com.docker.swarm.service.name");
-            let named = ContainerName { name: name.trim_start_matches('/').to_owned(), service, allow_ips };
+            let name = name.trim_start_matches('/').to_owned();
+            // An image can have these labels too, but cannot name its container or its service.
+            let service = labels
+                .remove("com.docker.swarm.service.name")
+                .filter(|service| name.starts_with(&format!("{service}.")));
+            let stack = service
+                .as_deref()
+                .and_then(|service| specs::stack_of(service, labels.remove(specs::STACK_LABEL)));
+            let named = ContainerName { name, service, stack, allow_ips };
             let networks = container.network_settings.and_then(|settings| settings.networks);
             let ids = networks.into_iter().flatten().filter_map(|(_, network)| network.endpoint_id);
             endpoints.extend(ids.map(|id| (id, named.clone())));

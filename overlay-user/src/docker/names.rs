@@ -74,6 +74,8 @@ async fn watch<A: AgentApi>(engine: &Dockerd, driver: &Driver<A>) -> Result<(), 
 struct SyncState {
     /// Endpoint names by cluster ID; `None` if the agent must be queried.
     names: Option<BTreeMap<String, EndpointLabels>>,
+    /// The engine's endpoints at the last query.
+    endpoints: BTreeSet<String>,
     /// The engine's endpoints that the agent lacked at the last query.
     missing: BTreeSet<String>,
     /// The labels that the agent refused at the last query.
@@ -93,14 +95,17 @@ async fn sync<A: AgentApi>(
     let stored = driver.read(|content| content.endpoints.clone());
     let desired = driver.read(|content| labels(&containers, content));
     // The agent lists the endpoints of all nodes, so query it only if something has changed.
-    if state.names.as_ref() != Some(&desired)
+    // A container that restarts has a new endpoint, which may have the same ID and need the same names.
+    if (state.names.as_ref() != Some(&desired) || !state.endpoints.iter().eq(stored.keys()))
         && let Ok(endpoints) = driver.agent().endpoints().await
     {
         let existing: BTreeMap<String, EndpointInfo> =
             endpoints.into_iter().map(|endpoint| (endpoint.id.clone(), endpoint)).collect();
         remove_gone(&stored, &existing, driver, &mut state.missing);
         state.refused.clear();
-        state.names = Some(name_endpoints(desired, &existing, driver, &mut state.refused).await);
+        let before = state.names.take().unwrap_or_default();
+        state.names = Some(name_endpoints(desired, &before, &existing, driver, &mut state.refused).await);
+        state.endpoints = stored.keys().cloned().collect();
     }
     let ours = stored.keys().filter_map(|id| containers.get(id));
     let inherited = ours.filter(|container| container.allow_ips == Some(AllowIps::Inherited));
@@ -149,7 +154,15 @@ fn labels(containers: &HashMap<String, ContainerName>, stored: &Content) -> BTre
         } else {
             None
         };
-        Some((endpoint.id.clone(), EndpointLabels { name: shortened(&container.name), service, allowed_ips }))
+        Some((
+            endpoint.id.clone(),
+            EndpointLabels {
+                name: shortened(&container.name),
+                service,
+                stack: container.stack.clone(),
+                allowed_ips,
+            },
+        ))
     });
     labels.filter(|(_, labels)| check_name(&labels.name, true).is_ok()).collect()
 }
@@ -157,6 +170,7 @@ fn labels(containers: &HashMap<String, ContainerName>, stored: &Content) -> BTre
 /// Sets the endpoint labels that the agent may lack, and returns all that need no further attempt.
 async fn name_endpoints<A: AgentApi>(
     desired: BTreeMap<String, EndpointLabels>,
+    before: &BTreeMap<String, EndpointLabels>,
     existing: &BTreeMap<String, EndpointInfo>,
     driver: &Driver<A>,
     refused: &mut Vec<types::Problem>,
@@ -164,7 +178,10 @@ async fn name_endpoints<A: AgentApi>(
     let mut synced = BTreeMap::new();
     for (id, labels) in desired {
         let Some(known) = existing.get(&id) else { continue };
-        let is_named = known.name.as_ref() == Some(&labels.name) && known.service == labels.service;
+        // The listing lacks the stack.
+        let is_named = known.name.as_ref() == Some(&labels.name)
+            && known.service == labels.service
+            && (labels.stack.is_none() || before.get(&id) == Some(&labels));
         let has_prefixes = labels.allowed_ips.is_some();
         let mut result =
             if is_named && !has_prefixes { Ok(()) } else { driver.agent().name_endpoint(&id, &labels).await };

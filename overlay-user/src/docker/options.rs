@@ -14,7 +14,8 @@ use crate::{
 };
 
 /// The known options, in the order in which errors list them.
-const KNOWN: [&str; 8] = ["vni", "mtu", "encrypted", "routing", "egress", "internal", "multicast", "network"];
+const KNOWN: [&str; 9] =
+    ["vni", "mtu", "encrypted", "routing", "egress", "internal", "multicast", "policy", "network"];
 /// Docker's option for the MTU. In a swarm it is the underlay's: see `swarm::endpoint_mtu`.
 const DOCKER_MTU: &str = "com.docker.network.driver.mtu";
 /// The option of Docker's overlay driver for its VNIs, one for each subnet.
@@ -37,6 +38,8 @@ pub(crate) struct Options {
     pub(crate) internal: bool,
     /// Whether broadcast and multicast are disabled.
     pub(crate) no_multicast: bool,
+    /// Whether its containers start isolated even while it has no policy.
+    pub(crate) policy: bool,
     /// The cluster network to attach to; without one it is a separate network.
     pub(crate) network: Option<String>,
 }
@@ -65,6 +68,7 @@ impl Options {
                 "egress" => read.egress = boolean(given, value)?,
                 "internal" => read.internal = boolean(given, value)?,
                 "multicast" => read.no_multicast = !boolean(given, value)?,
+                "policy" => read.policy = boolean(given, value)?,
                 "network" => read.network = Some(value.to_owned()),
                 // Direct server return preserves the client's address, which our load balancer always does.
                 "dsr" => {}

@@ -23,6 +23,7 @@ use super::{
     agent::{AgentApi, AgentError},
     driver::Driver,
     engine::{Dockerd, Services, SwarmService},
+    policy_labels::{self, PolicyView},
     publish_label::{self, LEADER_GRACE, SwarmView},
 };
 use crate::api::types::{Problem, ServiceInfo, ServicePut};
@@ -53,10 +54,12 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) async fn run<A: AgentApi>(engine: Dockerd, driver: Arc<Driver<A>>) {
     let updated = Notify::new();
     let (seen, labels) = watch::channel(None);
+    let (specs, policies) = watch::channel(None);
     tokio::join!(
         engine.signal_events(&["service", "node"], &updated),
         watch_endpoints(&engine, &driver, &updated),
-        poll(&engine, &driver, &updated, &seen),
+        poll(&engine, &driver, &updated, &seen, &specs),
+        policy_labels::run(&engine, &driver, policies),
         publish_label::run(&driver, labels)
     );
 }
@@ -87,6 +90,7 @@ async fn poll<A: AgentApi>(
     driver: &Driver<A>,
     updated: &Notify,
     labels: &watch::Sender<Option<SwarmView>>,
+    policies: &watch::Sender<Option<PolicyView>>,
 ) {
     let mut state = SyncState::default();
     loop {
@@ -94,10 +98,15 @@ async fn poll<A: AgentApi>(
         let result = engine.services().await;
         let took = start.elapsed();
         let pause = match result {
-            Ok(Some(Services { served, labelled, is_converging })) => {
+            Ok(Some(Services { served, labelled, specs, is_converging })) => {
                 if state.leadership.has_expired() {
                     state.leadership = Leadership::checked(engine.is_leader().await.unwrap_or(false));
                 }
+                // After every poll, because new tasks may wait for a policy that the labels do not ask for.
+                policies.send_replace(Some(PolicyView {
+                    services: specs,
+                    is_leader: state.leadership.is_leader(),
+                }));
                 let synced = sync(driver, &served, &mut state).await;
                 if let Err(error) = &synced {
                     tracing::debug!(%error, "cannot sync services; will retry");
@@ -115,6 +124,7 @@ async fn poll<A: AgentApi>(
             }
             Ok(None) => {
                 send_view(labels, None);
+                policies.send_replace(None);
                 state.leadership = Leadership::default();
                 MAX_INTERVAL
             }

@@ -9,7 +9,7 @@ use crate::{
         server::ApiResult,
         types::{
             EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, Lease, Leased,
-            NetworkCreate, Reserve, ServiceCreate, ServicePut, ServiceUpdate,
+            NetworkCreate, PolicyCreate, PolicyInfo, Reserve, ServiceCreate, ServicePut, ServiceUpdate,
         },
     },
     cluster::{EndpointId, EndpointRequest, Network, NodePort, Published, ServiceId},
@@ -74,6 +74,8 @@ pub(crate) enum Edit {
     DeleteRoute(String, String),
     PublishPort(NodePort, Published),
     UnpublishPort(NodePort),
+    PutPolicy(PolicyCreate),
+    DeletePolicy(String),
     /// Revokes or restores a node's WireGuard keys.
     RevokeKeys {
         node: String,
@@ -91,6 +93,9 @@ pub(crate) trait Store: Sync {
 
     /// The revision of each service, as set by [`Edit::PutService`].
     async fn service_revisions(&self) -> BTreeMap<ServiceId, u64>;
+
+    /// The policies as they were written, including those that are not in effect.
+    async fn policies(&self) -> Vec<PolicyInfo>;
 }
 
 /// How a new container gets its endpoint.
@@ -124,6 +129,9 @@ pub(crate) trait ClusterAllocator: Sync {
 
     /// Publishes a lost endpoint again, as the peers remember it or else as `installed` describes it. Does not wait.
     async fn recover(&self, id: &EndpointId, installed: EndpointRequest) -> ApiResult<()>;
+
+    /// Clears the identity of an endpoint that is given to a container which is not known yet.
+    async fn reset(&self, id: &EndpointId) -> ApiResult<()>;
 
     /// Deletes an endpoint. Fails if it belongs to another node.
     async fn delete(&self, id: &EndpointId) -> ApiResult<()>;

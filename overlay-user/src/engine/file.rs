@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Capabilities, Edit, Engine, Events, Feature, Launcher, LocalNode, Started};
+use super::{Capabilities, Edit, EditError, Engine, Events, Feature, Launcher, LocalNode, Started};
 use crate::{
     api::server::{ApiError, ApiResult},
-    cluster::{Cluster, FileChange, FileSource},
+    cluster::{Cluster, FileChange, FileSource, policy_block},
     config::{self, Config},
     paths::Paths,
     tables::event::Event,
@@ -131,10 +131,50 @@ fn instructions(edit: Edit, cluster: Option<&Cluster>) -> ApiResult<String> {
             let service = published::service_at(cluster, at)?;
             format!("remove port {at} from the `publish` of service {service} in the cluster file")
         }
+        Edit::PutPolicy(create) => {
+            let block = policy_block(&create.name, &create.text);
+            let exists = cluster.is_some_and(|cluster| cluster.policies.contains_key(&create.name));
+            match (exists, create.replace) {
+                (true, false) => return Err(EditError::PolicyExists(create.name).into()),
+                (true, true) => format!(
+                    "to replace the policy, put this in place of its [[policy]] in the cluster file:\n\n{block}"
+                ),
+                (false, _) => format!("to add the policy, add this to the cluster file:\n\n{block}"),
+            }
+        }
+        Edit::DeletePolicy(name) => format!("to delete policy {name:?}, remove it from the cluster file"),
         Edit::RevokeKeys { .. } => "change the key of the [[node]] in the cluster file".to_owned(),
         Edit::ForgetNode(_) => "remove the node from the cluster file".to_owned(),
         Edit::LabelNetwork { .. } | Edit::NameEndpoint(..) | Edit::PutService(..) => {
             "change the cluster file".to_owned()
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{api::types::PolicyCreate, cluster::policy::PolicyText};
+
+    #[test]
+    fn the_block_of_a_policy_can_be_pasted() {
+        const CLUSTER: &str = "[[node]]\nname = 'h1'\nvtep = '10.88.0.1'\n[[network]]\nname = 'blue'\nvni = 1\nsubnets = ['10.1.0.0/24']\n";
+        let (allow_from, deny_to) = (Some("label:app 5432, nodes".to_owned()), Some("outside".to_owned()));
+        let text = PolicyText {
+            network: "blue".into(),
+            subjects: "label:db".into(),
+            allow_from,
+            deny_to,
+            audit: true,
+            ..PolicyText::default()
+        };
+        let edit = || {
+            Edit::PutPolicy(PolicyCreate { name: "db".into(), text: text.clone(), ..PolicyCreate::default() })
+        };
+        let message = instructions(edit(), None).expect("instructions");
+        let (_, block) = message.split_once("\n\n").expect("a block");
+        let cluster = Cluster::parse(&format!("{CLUSTER}{block}")).expect("valid");
+        assert_eq!(cluster.policies["db"], text.parse(None).expect("valid"));
+        assert!(instructions(edit(), Some(&cluster)).expect_err("it exists").message.contains("--replace"));
+    }
 }

@@ -18,10 +18,14 @@ impl From<EditError> for ApiError {
             | EditError::NoEndpoint(_)
             | EditError::NoNode(_)
             | EditError::NoRoute(_)
+            | EditError::NoPolicy(_)
             | EditError::NotPublished(_)
             | EditError::NoService(_) => Self::not_found(message),
             EditError::Settling => Self::unavailable(message),
-            EditError::PrefixOutsideNetwork { .. } | EditError::Service(_) => Self::invalid(message),
+            EditError::PrefixOutsideNetwork { .. }
+            | EditError::Service(_)
+            | EditError::Policy(_)
+            | EditError::PolicyTooLong => Self::invalid(message),
             EditError::NetworkExists { .. }
             | EditError::Immutable(_)
             | EditError::NodeUp(_)
@@ -38,6 +42,9 @@ impl From<EditError> for ApiError {
             | EditError::ServiceLimit(_)
             | EditError::Unroutable(_)
             | EditError::RouteExists(_)
+            | EditError::PolicyExists(_)
+            | EditError::PolicyLimit(_)
+            | EditError::NotEnforcing(_)
             | EditError::RouteLimit(_)
             | EditError::Unpublishable(_)
             | EditError::PortPublished(..)

@@ -62,6 +62,7 @@ pub(crate) fn updated_network(network: &Network, update: NetworkUpdate) -> ApiRe
         internal: update.internal.unwrap_or(network.internal),
         host: update.host.unwrap_or(network.host),
         egress: update.egress.unwrap_or(network.egress),
+        policy: false,
         no_multicast: !update.multicast.unwrap_or(network.multicast),
         reserves_gateway: !network.routed && !network.gateways.is_empty(),
     })

@@ -124,7 +124,7 @@ impl Gossip {
         let mut turn = interval(POLL_INTERVAL);
         turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut version, mut save_due, mut is_saved) = (0, Instant::now() + SAVE_INTERVAL, true);
-        let mut due = Instant::now();
+        let (mut due, mut policies) = (Instant::now(), 0);
         loop {
             tokio::select! {
                 _ = turn.tick() => {}
@@ -154,6 +154,11 @@ impl Gossip {
                 version = engine.version();
                 self.changed.notify_one();
                 is_saved = false;
+                // An agent that crashes and then reaches no peer must not fall back to earlier policies.
+                let latest = engine.machine.policy_version();
+                if std::mem::replace(&mut policies, latest) != latest {
+                    save_due = Instant::now();
+                }
             }
             if !is_saved && Instant::now() >= save_due {
                 let start = Instant::now();
@@ -198,16 +203,6 @@ impl Gossip {
     /// Sets the display name of a network.
     pub async fn label_network(&self, name: &str, label: &str) -> Result<(), MembershipError> {
         self.change(|machine| machine.label_network(name, label)).await
-    }
-
-    /// Sets the container name and service name of a local endpoint.
-    pub async fn name_endpoint(
-        &self,
-        id: &EndpointId,
-        name: String,
-        service: Option<String>,
-    ) -> Result<(), MembershipError> {
-        self.change(|machine| machine.name_endpoint(id, name, service)).await
     }
 
     /// Replaces the additional source prefixes of a local endpoint.

@@ -160,6 +160,7 @@ fn machine(
     let node = NodeRecord {
         keys: options.ring.iter().flat_map(SharedRing::list).map(|key| key.id.to_string()).collect(),
         answers_probes: true,
+        enforces_policy: true,
         wireguard: options.keys.clone(),
         gone: gone.take(MAX_GONE).collect(),
         ..NodeRecord::new(options.vteps.clone(), env!("CARGO_PKG_VERSION"))

@@ -96,6 +96,7 @@ impl Gossip {
                 Key::Service(id) => Record::Service(machine.latest_service(id)?.clone()),
                 Key::Route(route) => Record::Route(machine.latest_route(route)?.clone()),
                 Key::Published(at) => Record::Published(machine.latest_published(at)?.clone()),
+                Key::Policy(name) => Record::Policy(machine.latest_policy(name)?.clone()),
                 key @ (Key::Node
                 | Key::Network(_)
                 | Key::Endpoint(_)

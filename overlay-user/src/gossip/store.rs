@@ -38,7 +38,8 @@ const MIN_LOG_BYTES: u64 = 64 << 10;
 
 /// A metadata entry among a peer's records: the record kinds that the writing version could parse. It skipped all
 /// others.
-const KINDS: (&str, &str) = ("kinds", "node network endpoint block service revocation route");
+const KINDS: (&str, &str) =
+    ("kinds", "node network endpoint block service revocation route published policy");
 
 /// A metadata entry among this node's records: the name under which they were published.
 const NAME: &str = "name";
@@ -164,7 +165,8 @@ impl Store {
             | Record::Service(_)
             | Record::Revocation(_)
             | Record::Route(_)
-            | Record::Published(_) => None,
+            | Record::Published(_)
+            | Record::Policy(_) => None,
         })
     }
 

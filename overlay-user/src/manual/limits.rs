@@ -5,7 +5,7 @@ use std::fmt::Display;
 use overlay_common::map::{self, rate_limit};
 
 use super::check_generated;
-use crate::gossip::membership::{known, limits::Limits, machine};
+use crate::gossip::membership::{known, limits::Limits, machine, record};
 
 /// Checks the two-column table between the markers called `name`.
 fn check_table<N: Display>(name: &str, rows: &[(&str, N)]) {
@@ -61,7 +61,7 @@ fn replication_rates_are_in_the_manual() {
 
 #[test]
 fn gossip_limits_are_in_the_manual() {
-    let Limits { endpoints, networks, services, routes, published } = Limits::GOSSIP;
+    let Limits { endpoints, networks, services, routes, published, policies } = Limits::GOSSIP;
     check_table(
         "gossip-limits",
         &[
@@ -70,6 +70,8 @@ fn gossip_limits_are_in_the_manual() {
             ("Routes between networks", routes),
             ("Services", services),
             ("Published ports", published),
+            ("Policies; in a network with policies, each Swarm service counts as one", policies),
+            ("Bytes of one policy", record::MAX_POLICY_BYTES),
             ("Endpoints", endpoints),
             ("Endpoints on one node", machine::MAX_NODE_ENDPOINTS),
         ],

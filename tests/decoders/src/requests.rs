@@ -12,6 +12,7 @@ use std::{
 use overlay_user::{
     api::{
         access::Admins,
+        policy::PolicyControl,
         runtime::RuntimeControl,
         server::{ApiError, ApiResult, Control, serve},
         socket::ApiSocket,
@@ -20,8 +21,8 @@ use overlay_user::{
             Accepted, AttachmentInfo, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd,
             EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease,
             Leased, NetworkCreate, NetworkInfo, NetworkLabel, NetworkUpdate, NodeInfo, NodeKey, Notes, Ping,
-            PortsPublish, PublishedCreate, PublishedInfo, Reserve, RouteCreate, RouteInfo, Row,
-            ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate, Status, Table,
+            PolicyCreate, PolicyInfo, PortsPublish, PublishedCreate, PublishedInfo, Reserve, RouteCreate,
+            RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate, Status, Table,
         },
     },
     kernel::netns::NamespaceFds,
@@ -108,6 +109,21 @@ impl RuntimeControl for StubAgent {
     }
     async fn ready(&self) -> ApiResult<()> {
         refused()
+    }
+}
+
+impl PolicyControl for StubAgent {
+    async fn policies(&self) -> ApiResult<Vec<PolicyInfo>> {
+        Ok(Vec::new())
+    }
+    async fn policy(&self, _: String) -> ApiResult<PolicyInfo> {
+        refused()
+    }
+    async fn policy_create(&self, _: PolicyCreate) -> ApiResult<PolicyInfo> {
+        refused()
+    }
+    async fn policy_delete(&self, _: String) -> ApiResult<()> {
+        Ok(())
     }
 }
 

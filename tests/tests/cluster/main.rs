@@ -13,6 +13,7 @@ mod killed;
 mod neighbors;
 mod partition;
 mod ping;
+mod policy;
 mod propagation;
 mod rotation;
 mod site;

@@ -30,6 +30,7 @@ mod names;
 mod outside;
 mod plugin;
 mod plugin_crash;
+mod policy;
 mod rejections;
 mod rejoin;
 mod requests;

@@ -11,7 +11,7 @@ use crate::{
         server::{ApiError, ApiResult},
         types::{EndpointAdd, PortsPublish},
     },
-    cluster::EndpointId,
+    cluster::{EndpointId, policy::STARTING_LABEL},
     engine::{EndpointSource, request},
     kernel::netns::NamespaceFds,
 };
@@ -50,7 +50,7 @@ impl Handle {
                 (self.agent.lock().await.allocate_locally(allocator, add).await?, true)
             }
             EndpointSource::Cluster(allocator) => {
-                let requested = request::endpoint(add, &allocator.network(&add.network).await?)?;
+                let mut requested = request::endpoint(add, &allocator.network(&add.network).await?)?;
                 let unbound = {
                     let mut agent = self.agent.lock().await;
                     // The state may still list an endpoint that the engine has released.
@@ -58,7 +58,11 @@ impl Handle {
                     let found = agent.endpoints.find_unbound(&requested, &agent.state);
                     found.filter(|id| add.host || !host::is_required(id, &agent.state))
                 };
+                // Docker tells only later which container gets the device.
+                let is_unidentified = add.hand_over && add.name.is_none() && add.labels.is_empty();
+                requested.labels.extend(is_unidentified.then(|| STARTING_LABEL.to_owned()));
                 let found = match unbound {
+                    Some(id) if is_unidentified => allocator.reset(&id).await.map(|()| (id, false))?,
                     Some(id) => (id, false),
                     None => (allocator.allocate(requested, add.allocated).await?, true),
                 };

@@ -9,12 +9,17 @@ use crate::{
     agent::report,
     api::{
         server::{ApiError, ApiResult},
-        types::{Counts, Health, Program, SourceStatus, Status, StatusNode},
+        types::{self, Counts, Health, Program, SourceStatus, Status, StatusNode},
     },
     kernel::datapath::Datapath as _,
     problem::{Problem, ProblemCode, Severity},
     tables::policy::counters,
 };
+
+/// Whether a note of the Docker driver degrades the node.
+fn is_problem(note: &types::Problem) -> bool {
+    note.code == ProblemCode::PolicyRefused.as_str()
+}
 
 impl Agent {
     /// The status, without the engine's own section.
@@ -41,7 +46,14 @@ impl Agent {
                 mtu: state.inner_mtu(),
             },
             problems: problems.into_iter().map(Into::into).collect(),
-            notes: self.health.notes().iter().cloned().chain(own_notes).collect(),
+            notes: self
+                .health
+                .notes()
+                .iter()
+                .filter(|note| !is_problem(note))
+                .cloned()
+                .chain(own_notes)
+                .collect(),
             programs: programs
                 .into_iter()
                 .map(|program| Program {
@@ -89,6 +101,10 @@ impl Agent {
         let mut problems = self.state.problems();
         problems.extend(self.engine.problems());
         problems.extend_from_slice(self.health.problems());
+        let reported = self.health.notes().iter().filter(|note| is_problem(note));
+        problems.extend(
+            reported.map(|note| Problem::new(ProblemCode::PolicyRefused, &note.message).with_fix(&note.fix)),
+        );
         problems.extend(self.reconciler.error().map(|error| Problem::new(ProblemCode::Datapath, error)));
         problems
     }

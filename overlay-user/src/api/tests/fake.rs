@@ -32,7 +32,7 @@ impl Fake {
         self.0.load(Ordering::Relaxed)
     }
 
-    fn change(&self) {
+    pub(super) fn change(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }

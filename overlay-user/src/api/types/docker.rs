@@ -14,6 +14,9 @@ pub struct EndpointLabels {
     /// The service that the container belongs to.
     #[serde(default)]
     pub service: Option<String>,
+    /// The Swarm stack of that service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
     /// Replaces its additional source addresses or prefixes. If absent, they stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_ips: Option<Vec<String>>,

@@ -78,6 +78,9 @@ pub struct NetworkCreate {
     /// Whether to enable egress through each endpoint's host. Requires a gateway.
     #[serde(default, skip_serializing_if = "is_false")]
     pub egress: bool,
+    /// Whether Docker's containers start isolated until their policy is known, even while the network has no policy.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub policy: bool,
     /// Whether to disable broadcast and multicast.
     #[serde(default, skip_serializing_if = "is_false")]
     pub no_multicast: bool,

@@ -41,7 +41,7 @@ pub enum Selector {
     Network(String),
     /// The pods that match.
     Pods(PodSelector),
-    /// The endpoints whose container is not known yet: those without a name, or in a pod network without a pod.
+    /// The endpoints whose container is not known yet: those with `STARTING_LABEL`, or in a pod network without a pod.
     Unidentified,
 }
 
@@ -68,6 +68,9 @@ pub enum Requirement {
     /// The label is missing.
     DoesNotExist(ArcStr),
 }
+
+/// The label of an endpoint of Docker until its container and the policy of its service are known.
+pub const STARTING_LABEL: &str = "overlay.starting";
 
 /// The endpoint label that the tasks of a Swarm stack have.
 pub fn stack_label(stack: &str) -> String {
@@ -115,7 +118,7 @@ impl Selector {
             Self::Unidentified if cluster.pod_cidrs.contains_key(endpoint.network.as_str()) => {
                 cluster.pod_of(endpoint).is_none()
             }
-            Self::Unidentified => endpoint.name.is_none(),
+            Self::Unidentified => endpoint.labels.iter().any(|label| label == STARTING_LABEL),
         }
     }
 }

@@ -57,6 +57,22 @@ pub struct InvalidPolicy {
 }
 
 impl PolicyText {
+    /// The lists of rules that it has, each with its key in the cluster file.
+    pub fn lists(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let all = [
+            ("allow_from", &self.allow_from),
+            ("allow_to", &self.allow_to),
+            ("deny_from", &self.deny_from),
+            ("deny_to", &self.deny_to),
+        ];
+        all.into_iter().filter_map(|(key, rules)| Some((key, rules.as_deref()?)))
+    }
+
+    /// Whether it has any list of rules.
+    pub fn has_rules(&self) -> bool {
+        self.lists().next().is_some()
+    }
+
     /// Parses it. In a Swarm `stack`, a bare name stands for a service of that stack.
     pub fn parse(&self, stack: Option<&str>) -> Result<Policy, InvalidPolicy> {
         let list = |key, text: &Option<String>| {

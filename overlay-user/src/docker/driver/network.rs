@@ -212,6 +212,7 @@ pub(in crate::docker) fn network_of(
         internal: options.internal,
         host: false,
         egress: options.egress,
+        policy: options.policy,
         no_multicast: options.no_multicast,
         reserves_gateway: !options.egress,
     })

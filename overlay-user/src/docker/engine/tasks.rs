@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
-use super::{Dockerd, EngineError};
+use super::{
+    Dockerd, EngineError,
+    specs::{ServiceSpec, Spec},
+};
 use crate::cluster::{PUBLISH_LABEL, ServiceId};
 
 /// The tasks whose desired state is running: `{"desired-state":["running"]}`.
@@ -33,6 +36,8 @@ pub(in crate::docker) struct Services {
     pub(in crate::docker) served: BTreeMap<String, SwarmService>,
     /// The services that request published ports, by name.
     pub(in crate::docker) labelled: BTreeMap<String, Labelled>,
+    /// What policies need to know of each service, by name.
+    pub(in crate::docker) specs: BTreeMap<String, ServiceSpec>,
     /// Whether a task is starting or an update is in progress, so that backends will change without an event.
     pub(in crate::docker) is_converging: bool,
 }
@@ -56,14 +61,6 @@ struct Service {
     endpoint: Endpoint,
     #[serde(rename = "UpdateStatus", default)]
     update: Option<Status>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Spec {
-    #[serde(rename = "Name")]
-    name: String,
-    #[serde(rename = "Labels", default)]
-    labels: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -119,10 +116,11 @@ impl Dockerd {
             return Ok(None);
         }
         let services: Vec<Service> = self.list("services", "/services").await?;
-        let Services { mut served, mut labelled, mut is_converging } = Services::default();
+        let Services { mut served, mut labelled, mut specs, mut is_converging } = Services::default();
         let mut ids = BTreeMap::<_, Vec<_>>::new();
         for mut service in services {
             is_converging |= service.update.is_some_and(|update| UPDATING.contains(&update.state.as_str()));
+            specs.insert(service.spec.name.clone(), ServiceSpec::from(&service.spec));
             let label = service.spec.labels.as_mut().and_then(|labels| labels.remove(PUBLISH_LABEL));
             if let Some(label) = label {
                 labelled.insert(service.spec.name.clone(), Labelled { label, ids: BTreeSet::new() });
@@ -138,7 +136,7 @@ impl Dockerd {
             }
         }
         if served.is_empty() {
-            return Ok(Some(Services { served, labelled, is_converging: false }));
+            return Ok(Some(Services { served, labelled, specs, is_converging: false }));
         }
         let tasks: Vec<Task> = self.list("tasks", RUNNING_TASKS).await?;
         is_converging |= tasks.iter().any(|task| STARTING.contains(&task.status.state.as_str()));
@@ -151,7 +149,7 @@ impl Dockerd {
                 }
             }
         }
-        Ok(Some(Services { served, labelled, is_converging }))
+        Ok(Some(Services { served, labelled, specs, is_converging }))
     }
 }
 

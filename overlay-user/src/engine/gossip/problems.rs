@@ -12,7 +12,7 @@ use crate::{
             known::MAX_NODES,
             limits::Limits,
             machine::MAX_NODE_ENDPOINTS,
-            record::Record,
+            record::{Key, Record},
             resolve::{Conflict, ConflictReason},
         },
     },
@@ -34,6 +34,7 @@ pub(super) async fn status(gossip: &Gossip) -> GossipStatus {
         ("services", Limits::GOSSIP.services),
         ("routes", Limits::GOSSIP.routes),
         ("published_ports", Limits::GOSSIP.published),
+        ("policies", Limits::GOSSIP.policies),
         ("endpoints_of_a_node", MAX_NODE_ENDPOINTS),
     ];
     let counters = serde_json::to_value(gossip.counters()).and_then(serde_json::from_value);
@@ -102,13 +103,25 @@ pub(super) async fn check(gossip: &Gossip) -> Vec<Check> {
         (ProblemCode::NameTaken, name_taken),
         (ProblemCode::GossipState, state_error),
         (ProblemCode::RecordLimit, over_limit),
+        (ProblemCode::NodeWithoutPolicy, not_enforcing(gossip).await),
     ];
     let checks = checks.map(|(code, message)| (code, message.map(|message| Problem::new(code, message))));
     checks.into_iter().chain(check_conflicts(&gossip.conflicts().await)).collect()
 }
 
+/// Names the nodes that ignore the cluster's policies.
+async fn not_enforcing(gossip: &Gossip) -> Option<String> {
+    let nodes = gossip.not_enforcing().await;
+    (!nodes.is_empty() && gossip.with_cluster(|cluster| !cluster.policies.is_empty()).await).then(|| {
+        format!(
+            "policies are not enforced on {}, whose version is too old",
+            list(nodes.iter().map(|node| format!("node {}", quoted(node))))
+        )
+    })
+}
+
 /// Reports the first conflict of each kind of record.
-fn check_conflicts(conflicts: &[(Conflict, Record)]) -> [Check; 4] {
+fn check_conflicts(conflicts: &[(Conflict, Record)]) -> [Check; 5] {
     let all = || conflicts.iter().map(|(conflict, _)| conflict);
     let endpoint = first_of(endpoints(conflicts), "endpoint").map(|(id, conflict, reason)| {
         let message = format!("endpoint {id} on node {} gets no traffic: {reason}", quoted(&conflict.node));
@@ -138,11 +151,22 @@ fn check_conflicts(conflicts: &[(Conflict, Record)]) -> [Check; 4] {
         Problem::new(ProblemCode::PortRefused, format!("port {at} forwards to no service: {reason}"))
             .with_fix(format!("unpublish it: overlay publish delete {at}"))
     });
+    let policies =
+        all().filter_map(
+            |conflict| if let Key::Policy(name) = &conflict.key { Some((name, conflict)) } else { None },
+        );
+    let policy = first_of(policies, "policy").map(|(name, _, reason)| {
+        Problem::new(ProblemCode::PolicyRefused, format!("policy {} does not apply: {reason}", quoted(name)))
+            .with_fix(format!(
+                "upgrade this node if a later version wrote it, or delete it: overlay policy delete {name}"
+            ))
+    });
     [
         (ProblemCode::Quarantined, endpoint),
         (ProblemCode::ServiceRefused, service),
         (ProblemCode::RouteRefused, route),
         (ProblemCode::PortRefused, port),
+        (ProblemCode::PolicyRefused, policy),
     ]
 }
 
@@ -170,7 +194,7 @@ mod tests {
     use crate::gossip::transport::Snapshot;
     use crate::{
         cluster::{Route, RouteError},
-        gossip::membership::record::{Key, RouteRecord, Stamp},
+        gossip::membership::record::{RouteRecord, Stamp},
     };
 
     #[test]

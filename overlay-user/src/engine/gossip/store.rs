@@ -8,14 +8,14 @@ use super::GossipEngine;
 use crate::{
     api::{
         server::{ApiError, ApiResult},
-        types::NetworkCreate,
+        types::{NetworkCreate, PolicyCreate, PolicyInfo},
     },
     cluster::{Cluster, EndpointId, EndpointRequest, Network, Route, Routing, ServiceId},
     engine::{ClusterAllocator, Edit, Rejected, RejectedEndpoint, Rejection, Store, request},
     gossip::{
         definition,
         membership::{
-            record::{Definition, Key, Record},
+            record::{Definition, Key, Record, StoredPolicy, is_managed},
             resolve::Conflict,
         },
     },
@@ -47,7 +47,7 @@ impl Store for GossipEngine {
                 if let Some(allowed_ips) = &labels.allowed_ips {
                     gossip.set_allowed_ips(&id, request::allowed_ips(allowed_ips)?).await?;
                 }
-                gossip.name_endpoint(&id, labels.name, labels.service).await?;
+                gossip.name_endpoint(&id, labels.name, labels.service, labels.stack.as_deref()).await?;
             }
             Edit::CreateService(create) => {
                 let (id, put) = (request::service_id(&create)?, request::as_put(create));
@@ -80,6 +80,10 @@ impl Store for GossipEngine {
             Edit::DeleteRoute(one, other) => gossip.delete_route(&Route::new(&one, &other)).await?,
             Edit::PublishPort(at, to) => gossip.publish_port(at, &to).await?,
             Edit::UnpublishPort(at) => gossip.unpublish_port(at).await?,
+            Edit::PutPolicy(PolicyCreate { name, text, stack, replace, .. }) => {
+                gossip.put_policy(&name, text, stack, replace).await?;
+            }
+            Edit::DeletePolicy(name) => gossip.delete_policy(&name).await?,
             Edit::RevokeKeys { node, revoked } => gossip.revoke(&node, revoked).await?,
             Edit::ForgetNode(name) => gossip.forget_node(&name).await?,
         }
@@ -88,6 +92,21 @@ impl Store for GossipEngine {
 
     async fn service_revisions(&self) -> BTreeMap<ServiceId, u64> {
         self.gossip.service_revs().await
+    }
+
+    async fn policies(&self) -> Vec<PolicyInfo> {
+        let conflicts = self.gossip.conflicts().await;
+        let mut reasons: BTreeMap<_, _> =
+            conflicts.into_iter().map(|(conflict, _)| (conflict.key, conflict.reason)).collect();
+        let info = |(name, StoredPolicy { text, stack, .. }): (String, _)| PolicyInfo {
+            reason: reasons.remove(&Key::Policy(name.clone())).map(|reason| reason.to_string()),
+            managed: is_managed(&name),
+            name,
+            text,
+            stack,
+            ..PolicyInfo::default()
+        };
+        self.gossip.policies().await.into_iter().map(info).collect()
     }
 }
 
@@ -99,6 +118,7 @@ fn network_definition(create: &NetworkCreate) -> ApiResult<Definition> {
         internal: create.internal,
         host: create.host,
         egress: create.egress,
+        policy: create.policy,
         no_multicast: create.no_multicast,
         routed: base.routed && !create.reserves_gateway,
         ..base
@@ -126,6 +146,10 @@ impl ClusterAllocator for GossipEngine {
 
     async fn recover(&self, id: &EndpointId, installed: EndpointRequest) -> ApiResult<()> {
         Ok(self.gossip.recover_endpoint(id, installed).await?)
+    }
+
+    async fn reset(&self, id: &EndpointId) -> ApiResult<()> {
+        Ok(self.gossip.reset_endpoint(id).await?)
     }
 
     async fn delete(&self, id: &EndpointId) -> ApiResult<()> {

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni};
 
-use super::record::MAX_PREFIXES;
-use crate::cluster::{EndpointId, MAX_IPS, NodePort, PublishError, Route, RouteError, ServiceId};
+use super::record::{MAX_POLICY_BYTES, MAX_PREFIXES};
+use crate::cluster::{
+    EndpointId, MAX_IPS, NodePort, PublishError, Route, RouteError, ServiceId, policy::InvalidPolicy,
+};
 
 /// The reason for rejecting a change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -150,6 +152,24 @@ pub enum MembershipError {
     /// The cluster has reached its limit of published ports.
     #[error("the cluster has {0} published ports, which is the limit; delete some")]
     PublishedLimit(usize),
+    /// A policy is invalid.
+    #[error("--{}: {}", .0.key.replace('_', "-"), .0.message)]
+    Policy(InvalidPolicy),
+    /// Another policy has the name.
+    #[error("policy {0:?} already exists, with different rules; use --replace, or choose another name")]
+    PolicyExists(String),
+    /// There is no such policy.
+    #[error("there is no policy {0:?}; `overlay policy list` shows them")]
+    NoPolicy(String),
+    /// The cluster has reached its policy limit.
+    #[error("the cluster has {0} policies, which is the limit; delete some")]
+    PolicyLimit(usize),
+    /// A policy does not fit into a record.
+    #[error("the policy is longer than {MAX_POLICY_BYTES} bytes, which is the limit; split it into several")]
+    PolicyTooLong,
+    /// A node would ignore a policy.
+    #[error("node {0:?} runs a version that enforces no network policy; upgrade it first")]
+    NotEnforcing(String),
     /// A prefix to be reserved contains a VIP.
     #[error("{ip} in {prefix} is the VIP of service {id}; delete it first")]
     PrefixOfService {

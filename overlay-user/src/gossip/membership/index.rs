@@ -12,7 +12,10 @@ use ipnet::IpNet;
 use overlay_common::MacAddr;
 
 use super::{
-    record::{Key, NetworkRecord, PublishedRecord, Record, RevocationRecord, RouteRecord, ServiceRecord},
+    record::{
+        Key, NetworkRecord, PolicyRecord, PublishedRecord, Record, RevocationRecord, RouteRecord,
+        ServiceRecord,
+    },
     replicas::Table,
 };
 use crate::cluster::{EndpointId, ServiceId, vip_mac};
@@ -66,6 +69,7 @@ pub(super) struct Index {
     pub(super) revocations: Table<RevocationRecord>,
     pub(super) routes: Table<RouteRecord>,
     pub(super) published: Table<PublishedRecord>,
+    pub(super) policies: Table<PolicyRecord>,
     /// Reference counts of the MAC addresses of VIPs. An endpoint change that involves none of them affects no service.
     vips: HashMap<MacAddr, usize>,
     endpoints: usize,
@@ -126,7 +130,7 @@ impl Index {
         self.endpoints
     }
 
-    /// A counter that changes with the networks, routes, published ports and revocations.
+    /// A counter that changes with the networks, routes, published ports, policies and revocations.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
@@ -188,6 +192,10 @@ impl Index {
                 self.published.insert(at, node, record);
                 self.all_changed();
             }
+            (Key::Policy(name), Record::Policy(record)) => {
+                self.policies.insert(name, node, record);
+                self.all_changed();
+            }
             // Node records are looked up by name and need no index.
             _ => {}
         }
@@ -209,6 +217,7 @@ impl Index {
             Key::Revocation(name) => self.revocations.remove(name, node),
             Key::Route(route) => self.routes.remove(route, node),
             Key::Published(at) => self.published.remove(at, node),
+            Key::Policy(name) => self.policies.remove(name, node),
         }
         self.all_changed();
     }

@@ -18,12 +18,20 @@ pub struct Limits {
     pub routes: usize,
     /// Published ports.
     pub published: usize,
+    /// Policies. Those that a partition adds beyond it stay in effect, or their endpoints would be open.
+    pub policies: usize,
 }
 
 impl Limits {
     /// The sizes at which gossip still converges within seconds.
-    pub const GOSSIP: Self =
-        Self { endpoints: 16_384, networks: 1_024, services: 1_024, routes: 1_024, published: 1_024 };
+    pub const GOSSIP: Self = Self {
+        endpoints: 16_384,
+        networks: 1_024,
+        services: 1_024,
+        routes: 1_024,
+        published: 1_024,
+        policies: 1_024,
+    };
 }
 
 impl Default for Limits {
@@ -36,6 +44,7 @@ impl Default for Limits {
             services: networks,
             routes: networks,
             published: networks,
+            policies: networks,
         }
     }
 }

@@ -9,10 +9,12 @@ mod gone;
 mod ipam;
 mod lease;
 mod network;
+mod policy;
 mod published;
 mod revoke;
 mod route;
 mod service;
+mod starting;
 mod update;
 
 use std::{
@@ -291,10 +293,12 @@ impl Machine {
         self.identify_new_backends();
         if !is_same || self.replicated_version != self.known.index().replicated_version() {
             self.delete_orphaned_routes();
+            self.delete_orphaned_policies();
+            self.release_started();
             self.delete_orphaned_host_endpoints();
             let up = self.states.iter().filter(|(_, alive)| *alive == Alive::Up);
             let up: Vec<&str> = up.map(|(node, _)| node.as_str()).collect();
-            for change in replicate::changes(self.known.index(), &self.name, &up) {
+            for change in replicate::changes(&self.known, &self.name, &up) {
                 self.publish(change.key, change.record);
             }
             self.replicated_version = self.known.index().replicated_version();

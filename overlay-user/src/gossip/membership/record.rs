@@ -7,6 +7,8 @@
 
 mod invalid;
 mod network;
+mod node;
+mod policy;
 mod published;
 mod route;
 mod service;
@@ -18,22 +20,21 @@ use ipnet::IpNet;
 use overlay_common::Vni;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{
-    cluster::{EndpointId, MAX_IPS, MAX_LABELS, NodePort, Route, ServiceId, check_name, check_prefix},
-    wireguard::NodeKey,
-};
+use crate::cluster::{EndpointId, MAX_IPS, MAX_LABELS, NodePort, Route, ServiceId, check_name, check_prefix};
 
 pub(super) use self::network::MAX_PREFIXES;
 pub use self::{
     invalid::InvalidRecord,
     network::{Definition, NetworkRecord},
+    node::{Mode, NodeRecord, RemovedNode},
+    policy::{MAX_POLICY_BYTES, PolicyRecord, StoredPolicy, is_managed},
     published::{Forward, PublishedRecord},
     route::RouteRecord,
     service::{ServiceDefinition, ServiceRecord},
     stamp::Stamp,
 };
 
-/// Maximum size of a value in bytes, except for services. The largest endpoint needs a little over half of it.
+/// Maximum size of a value in bytes, except for services and policies. The largest endpoint needs a little over half of it.
 pub const MAX_BYTES: usize = 2048;
 /// Maximum number of removed nodes that a node lists. All nodes forget a removed node within an hour, so the most
 /// recent entries suffice.
@@ -60,6 +61,8 @@ pub enum Key {
     Route(Route),
     /// A published port. Replicated.
     Published(NodePort),
+    /// A policy, by name. Replicated.
+    Policy(String),
 }
 
 impl Key {
@@ -108,71 +111,8 @@ pub enum Record {
     Route(RouteRecord),
     /// The value of `Key::Published`.
     Published(PublishedRecord),
-}
-
-/// A node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeRecord {
-    /// Its addresses on the underlay, the preferred one first.
-    pub vteps: Vec<IpAddr>,
-    /// The version of its agent.
-    pub version: String,
-    /// Whether it is running, restarting or leaving.
-    pub mode: Mode,
-    /// Incremented with each batch of changes, of which the node record is always the last.
-    #[serde(default)]
-    pub seq: u64,
-    /// The IDs of its gossip keys, the primary key first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keys: Vec<String>,
-    /// Whether its eBPF programs reply to path probes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub answers_probes: bool,
-    /// Its public keys for encrypted networks, the sending key first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub wireguard: Vec<NodeKey>,
-    /// Removed nodes: this node's former names, and nodes that an operator removed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub gone: Vec<RemovedNode>,
-}
-
-impl NodeRecord {
-    /// The initial record of a running node.
-    pub fn new(vteps: Vec<IpAddr>, version: &str) -> Self {
-        let version = version.to_owned();
-        Self {
-            vteps,
-            version,
-            mode: Mode::Up,
-            seq: 0,
-            keys: Vec::new(),
-            answers_probes: false,
-            wireguard: Vec::new(),
-            gone: Vec::new(),
-        }
-    }
-}
-
-/// A removed node. It becomes valid again with a later generation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemovedNode {
-    /// Its name.
-    pub node: String,
-    /// The last invalid generation.
-    #[serde(rename = "start")]
-    pub generation: u64,
-}
-
-/// The lifecycle state that a node announces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mode {
-    /// Running.
-    Up,
-    /// Restarting: its silence is tolerated for a while.
-    Upgrading,
-    /// Leaving permanently.
-    Leaving,
+    /// The value of `Key::Policy`.
+    Policy(PolicyRecord),
 }
 
 /// An endpoint. Its network and MAC address are in the key.
@@ -248,6 +188,7 @@ impl fmt::Display for Key {
             Self::Revocation(node) => write!(f, "revocation/{node}"),
             Self::Route(route) => write!(f, "route/{route}"),
             Self::Published(at) => write!(f, "published/{at}"),
+            Self::Policy(name) => write!(f, "policy/{name}"),
         }
     }
 }
@@ -265,6 +206,8 @@ impl FromStr for Key {
             Some(("network", rest)) => Ok(Self::Network(name(rest)?)),
             Some(("revocation", node)) => Ok(Self::Revocation(named(node, true)?)),
             Some(("service", id)) => Ok(Self::Service(id.parse().map_err(|_| InvalidRecord::Key)?)),
+            Some(("policy", id)) if is_managed(id) => Ok(Self::Policy(id.to_owned())),
+            Some(("policy", rest)) => Ok(Self::Policy(name(rest)?)),
             Some(("route", id)) => Ok(Self::Route(id.parse().map_err(|_| InvalidRecord::Key)?)),
             Some(("published", at)) => {
                 let port: NodePort = at.parse().map_err(|_| InvalidRecord::Key)?;
@@ -297,6 +240,7 @@ impl Record {
             Self::Revocation(record) => serde_json::to_string(record),
             Self::Route(record) => serde_json::to_string(record),
             Self::Published(record) => serde_json::to_string(record),
+            Self::Policy(record) => serde_json::to_string(record),
         };
         // Cannot fail: all fields are strings, numbers or lists of them.
         text.unwrap_or_default()
@@ -304,7 +248,13 @@ impl Record {
 
     /// Parses and validates the value that a peer publishes under a key.
     pub fn parse(key: &Key, text: &str) -> Result<Self, InvalidRecord> {
-        let max = if matches!(key, Key::Service(_)) { service::MAX_BYTES } else { MAX_BYTES };
+        let max = if matches!(key, Key::Service(_)) {
+            service::MAX_BYTES
+        } else if matches!(key, Key::Policy(_)) {
+            MAX_POLICY_BYTES
+        } else {
+            MAX_BYTES
+        };
         if text.len() > max {
             return Err(InvalidRecord::Value);
         }
@@ -319,6 +269,7 @@ impl Record {
             Key::Revocation(_) => Self::Revocation(value(text)?),
             Key::Route(_) => Self::Route(value(text)?),
             Key::Published(_) => Self::Published(value(text)?),
+            Key::Policy(_) => Self::Policy(value(text)?),
         };
         if record.count() <= MAX_COUNT && record.is_valid() { Ok(record) } else { Err(InvalidRecord::Value) }
     }
@@ -334,6 +285,7 @@ impl Record {
             Self::Revocation(record) => record.stamp.count,
             Self::Route(record) => record.stamp.count,
             Self::Published(record) => record.stamp.count,
+            Self::Policy(record) => record.stamp.count,
         }
     }
 
@@ -367,6 +319,8 @@ impl Record {
             }
             Self::Block(_) => true,
             Self::Revocation(record) => named(&record.stamp.node),
+            // Ignoring a policy whose rules are invalid would leave its endpoints open.
+            Self::Policy(record) => named(&record.stamp.node),
             Self::Route(record) => named(&record.stamp.node) && record.is_valid(),
             Self::Published(record) => named(&record.stamp.node) && record.is_valid(),
             Self::Service(record) => {

@@ -5,8 +5,8 @@
 use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 
 use super::record::{
-    Definition, Forward, Key, NetworkRecord, PublishedRecord, Record, RevocationRecord, RouteRecord,
-    ServiceDefinition, ServiceRecord, Stamp,
+    Definition, Forward, Key, NetworkRecord, PolicyRecord, PublishedRecord, Record, RevocationRecord,
+    RouteRecord, ServiceDefinition, ServiceRecord, Stamp, StoredPolicy,
 };
 use crate::cluster::{NodePort, Route, ServiceId};
 
@@ -49,7 +49,9 @@ impl Replicated for NetworkRecord {
 
     /// On equal stamps the more complete replica wins, because earlier versions drop the fields that they do not know.
     fn supersedes(&self, other: &Self) -> bool {
-        let flags = |record: &Self| record.value().map(|net| [net.routed, net.host, net.egress, net.direct]);
+        let flags = |record: &Self| {
+            record.value().map(|net| [net.routed, net.host, net.egress, net.direct, net.policy])
+        };
         (&self.stamp, flags(self)) > (&other.stamp, flags(other))
     }
 
@@ -149,6 +151,27 @@ impl Replicated for PublishedRecord {
 
     fn record(&self) -> Record {
         Record::Published(self.clone())
+    }
+}
+
+impl Replicated for PolicyRecord {
+    type Id = String;
+    type Value = StoredPolicy;
+
+    fn key(id: &String) -> Key {
+        Key::Policy(id.clone())
+    }
+
+    fn stamp(&self) -> &Stamp {
+        &self.stamp
+    }
+
+    fn value(&self) -> Option<&Self::Value> {
+        self.policy.as_ref()
+    }
+
+    fn record(&self) -> Record {
+        Record::Policy(self.clone())
     }
 }
 

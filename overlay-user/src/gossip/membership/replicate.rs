@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use overlay_common::hash::fnv1a;
 
 use super::{
-    index::Index,
+    known::Known,
     record::{Change, Key},
     replicas::{Replicas, Replicated, Table},
 };
@@ -19,12 +19,17 @@ const REPLICAS: usize = 3;
 const MAX_TOMBSTONES: usize = 512;
 
 /// The replicas that node `me` must add or withdraw. `up` lists the nodes that are up, sorted by name.
-pub(super) fn changes(index: &Index, me: &str, up: &[&str]) -> Vec<Change> {
+pub(super) fn changes(known: &Known, me: &str, up: &[&str]) -> Vec<Change> {
+    let index = known.index();
     let mut changes = changes_in(&index.definitions, me, up);
     changes.extend(changes_in(&index.services, me, up));
     changes.extend(changes_in(&index.revocations, me, up));
     changes.extend(changes_in(&index.routes, me, up));
     changes.extend(changes_in(&index.published, me, up));
+    // Earlier versions ignore policies, and would keep no replica.
+    let enforcing =
+        up.iter().copied().filter(|node| known.node(node).is_some_and(|node| node.enforces_policy));
+    changes.extend(changes_in(&index.policies, me, &enforcing.collect::<Vec<_>>()));
     changes
 }
 

@@ -4,6 +4,7 @@
 //! owner when that node returns. The loser keeps its record and is listed as a conflict, but receives no traffic.
 
 mod endpoints;
+mod policies;
 mod services;
 mod view;
 
@@ -29,6 +30,7 @@ use crate::{
 pub use self::view::{Conflict, ConflictReason, View, Visible};
 pub(super) use self::{
     endpoints::{Resolved, resolve_subset},
+    policies::{guarded, of_network},
     services::{collides_with_vip, services},
 };
 
@@ -72,6 +74,7 @@ pub fn view(known: &Known, visible: &Visible<'_>, limits: Limits) -> View {
         (name.clone(), Node { name, vteps, kind: NodeKind::Agent, keys, revoked })
     };
     view.cluster.nodes = nodes(known, visible).map(node).collect();
+    policies::all(known, &mut view);
     endpoints::all(visible, limits, &mut view);
     services(known, limits, &mut view);
     view

@@ -3,6 +3,7 @@ mod conflicts;
 mod hosts;
 mod incremental;
 mod lease;
+mod policies;
 mod published;
 mod restarts;
 mod revoked;

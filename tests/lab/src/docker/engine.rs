@@ -197,6 +197,21 @@ impl Engine {
         self.client("docker-compose", &[&["--project-name", project, "--file", &file], args].concat())
     }
 
+    /// Deploys a stack from the text of its Compose file, without waiting.
+    pub fn stack_deploy(&self, stack: &str, text: &str) -> Result<String> {
+        let file = self.dir.join(format!("{stack}.yml"));
+        fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
+        self.docker(&[
+            "stack",
+            "deploy",
+            "--resolve-image",
+            "never",
+            "--compose-file",
+            &file.to_string_lossy(),
+            stack,
+        ])
+    }
+
     /// Runs a program in a container and returns its standard output.
     pub fn exec(&self, container: &str, words: &[&str]) -> Result<String> {
         self.docker(&[&["exec", container], words].concat())

@@ -27,7 +27,8 @@ fn record<'h>(host: &'h Host, id: &EndpointId) -> Option<&'h EndpointRecord> {
         | Record::Service(_)
         | Record::Revocation(_)
         | Record::Route(_)
-        | Record::Published(_) => None,
+        | Record::Published(_)
+        | Record::Policy(_) => None,
     }
 }
 
@@ -108,6 +109,7 @@ fn check_reason(
         | ConflictReason::Vni(_)
         | ConflictReason::VipOfEndpoint(..)
         | ConflictReason::VipOfService(..)
+        | ConflictReason::Unparsable(_)
         | ConflictReason::Unroutable(_) => {
             return fail("that reason does not apply to it");
         }

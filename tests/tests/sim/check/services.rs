@@ -66,6 +66,7 @@ fn is_valid_reason(
         | ConflictReason::Address(..)
         | ConflictReason::Mac(_)
         | ConflictReason::Vni(_)
+        | ConflictReason::Unparsable(_)
         | ConflictReason::Unroutable(_) => false,
     }
 }

@@ -11,7 +11,8 @@ use ipnet::IpNet;
 use crate::{
     api::types::{
         EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkCreate, NetworkInfo, NodeInfo,
-        Notes, PortPublish, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        Notes, PolicyCreate, PolicyInfo, PortPublish, PortsPublish, PublishedCreate, PublishedInfo,
+        ServiceInfo, ServicePut,
     },
     docker::agent::{AgentApi, AgentError},
 };
@@ -181,6 +182,18 @@ impl AgentApi for Arc<Fake> {
     }
 
     async fn unpublish_service(&self, _: &str) -> Result<(), AgentError> {
+        Ok(())
+    }
+
+    async fn policies(&self) -> Result<Vec<PolicyInfo>, AgentError> {
+        Ok(Vec::new())
+    }
+
+    async fn put_policy(&self, _: &PolicyCreate) -> Result<(), AgentError> {
+        Ok(())
+    }
+
+    async fn delete_policy(&self, _: &str) -> Result<(), AgentError> {
         Ok(())
     }
 

@@ -105,23 +105,6 @@ impl Machine {
         self.delete_orphaned_host_endpoints();
     }
 
-    /// Sets the container name and service name of a local endpoint.
-    ///
-    /// # Errors
-    ///
-    /// Fails if this node has no such endpoint.
-    pub fn name_endpoint(
-        &mut self,
-        id: &EndpointId,
-        name: String,
-        service: Option<String>,
-    ) -> Result<(), MembershipError> {
-        self.update_endpoint(id, |record| {
-            (record.name, record.service) = (Some(name), service);
-            Ok(())
-        })
-    }
-
     /// Replaces the additional source prefixes of a local endpoint.
     ///
     /// # Errors
@@ -153,7 +136,7 @@ impl Machine {
     }
 
     /// Publishes the record of a local endpoint again, if `update` changes it.
-    fn update_endpoint(
+    pub(super) fn update_endpoint(
         &mut self,
         id: &EndpointId,
         update: impl FnOnce(&mut EndpointRecord) -> Result<(), MembershipError>,

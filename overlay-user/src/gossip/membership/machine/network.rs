@@ -44,6 +44,9 @@ impl Machine {
         if definitions.live().count() >= self.limits.networks {
             return Err(MembershipError::NetworkLimit(self.limits.networks));
         }
+        if definition.policy {
+            self.check_all_enforce()?;
+        }
         let networks = self.networks();
         let taken = |vni: Vni| networks.values().find(|network| network.vni == vni);
         let vni = match vni {
@@ -60,6 +63,7 @@ impl Machine {
         }
         // A node without route support may have deleted an earlier network of this name and left its routes behind.
         self.delete_routes(name)?;
+        self.delete_policies(name)?;
         self.publish(Key::Network(name.to_owned()), Some(record));
         Ok(vni)
     }
@@ -77,7 +81,7 @@ impl Machine {
         self.redefine(name, Definition { label: Some(label.to_owned()), ..definition })
     }
 
-    /// Deletes a network that has no containers, with its services and routes. Each node deletes its own host endpoint
+    /// Deletes a network that has no containers, with its services, routes and policies. Each node deletes its own host endpoint
     /// when it learns of the deletion.
     ///
     /// # Errors
@@ -94,6 +98,7 @@ impl Machine {
         }
         self.delete_services(name)?;
         self.delete_routes(name)?;
+        self.delete_policies(name)?;
         let own: Vec<Key> = self.own().map(|(key, _)| key.clone()).collect();
         for key in own.into_iter().filter(|key| matches!(key, Key::Block(network, _) if network == name)) {
             self.publish(key, None);

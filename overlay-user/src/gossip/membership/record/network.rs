@@ -60,6 +60,9 @@ pub struct Definition {
     /// addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub routed: bool,
+    /// Whether Docker's containers start isolated even while it has no policy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub policy: bool,
     /// The display name, used when the name is a Docker ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,

@@ -98,7 +98,8 @@ fn claims_of<'k>(known: &'k Known, visible: &Visible<'_>, id: &EndpointId) -> Ve
         | Record::Service(_)
         | Record::Revocation(_)
         | Record::Route(_)
-        | Record::Published(_) => None,
+        | Record::Published(_)
+        | Record::Policy(_) => None,
     };
     visible.filter_map(claim).collect()
 }

@@ -58,6 +58,9 @@ pub enum ConflictReason {
     /// Its networks cannot be routed.
     #[error("{}", .0.what)]
     Unroutable(RouteError),
+    /// It is a policy that cannot be parsed, for this reason.
+    #[error("its endpoints are isolated, because it cannot be parsed: {0}")]
+    Unparsable(String),
     /// The cluster has reached the limit for this kind of record.
     #[error("the cluster has reached its limit, and it was added last")]
     Full,

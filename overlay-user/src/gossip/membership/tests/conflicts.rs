@@ -42,7 +42,7 @@ fn concurrent_address_claims_yield_a_winner_and_a_conflict() {
 
 #[test]
 fn limits_reject_requests_and_keep_older_claims_after_a_partition() {
-    let limits = Limits { endpoints: 2, networks: 1, services: 1, routes: 1, published: 1 };
+    let limits = Limits { endpoints: 2, networks: 1, services: 1, routes: 1, published: 1, policies: 1 };
     let (mut one, mut two) = (machine("h1", 1), machine("h2", 2));
     one.set_limits(limits);
     two.set_limits(limits);

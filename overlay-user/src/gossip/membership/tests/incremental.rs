@@ -161,6 +161,7 @@ impl World {
                     services: endpoints / 2,
                     routes: 1,
                     published: 1,
+                    ..Limits::GOSSIP
                 });
             }
             Step::Restart { node, start } => {

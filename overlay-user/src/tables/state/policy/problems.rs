@@ -4,7 +4,7 @@ use overlay_common::policy::MAX_LIST_RULES;
 
 use super::State;
 use crate::{
-    cluster::policy::Selector,
+    cluster::{ServiceId, policy::Selector},
     problem::{Problem, ProblemCode},
     util::words::{list, quoted},
 };
@@ -29,7 +29,17 @@ impl State {
     pub fn policy_notes(&self) -> Vec<Problem> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
         let note = |(name, policy): (&String, &crate::cluster::policy::Policy)| {
-            let networks = || self.routed(&policy.network).chain([policy.network.as_str()]);
+            // The labels of a Swarm service apply in each of its networks, and a peer need only be in one.
+            let service = name.parse::<ServiceId>().ok();
+            let has_service = |network: &&str| {
+                service
+                    .as_ref()
+                    .is_some_and(|id| cluster.policies.contains_key(&format!("{network}.{}", id.name())))
+            };
+            let others: Vec<&str> = cluster.networks.keys().map(String::as_str).filter(has_service).collect();
+            let networks = || {
+                self.routed(&policy.network).chain([policy.network.as_str()]).chain(others.iter().copied())
+            };
             let is_unused = |selector: &&Selector| {
                 let mut endpoints = networks().flat_map(|network| cluster.endpoints_of(network));
                 !matches!(selector, Selector::Pods(_) | Selector::Unidentified)

@@ -101,6 +101,22 @@ fn denies_come_before_allows_and_an_audit_opens_nothing() {
 }
 
 #[test]
+fn a_swarm_services_peer_need_only_be_in_one_of_its_networks() {
+    let mut state = state(&[]);
+    for (network, notes) in [("red", 1), ("blue", 0)] {
+        let (subjects, allow_from) = ("endpoint:app".into(), Some("endpoint:proxy".into()));
+        let text = policy::PolicyText {
+            network: network.into(),
+            subjects,
+            allow_from,
+            ..policy::PolicyText::default()
+        };
+        state.apply(Event::Policies([(format!("{network}.app"), text.parse(None).ok())].into()));
+        assert_eq!(state.policy_notes().len(), notes);
+    }
+}
+
+#[test]
 fn a_port_keeps_its_rules_if_the_new_ones_cannot_be_written() {
     let [old, new] = ["endpoint:app", "endpoint:proxy"]
         .map(|peer| state(&[&format!("deny_from = \"{peer}\"")]).tables().expect("tables"));

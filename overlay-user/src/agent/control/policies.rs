@@ -1,0 +1,134 @@
+//! Lists, adds and deletes network policies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Handle, only_match};
+use crate::{
+    api::{
+        policy::PolicyControl,
+        server::{ApiError, ApiResult, Control as _},
+        types::{Denials, PolicyCreate, PolicyInfo},
+    },
+    cluster::{
+        Network, ServiceId, check_name,
+        policy::{Policy, PolicyText, Rule, Selector},
+    },
+    engine::{Edit, EditError},
+    tables::policy::{PolicyId, counters},
+    util::words::quoted,
+};
+
+impl PolicyControl for Handle {
+    async fn policies(&self) -> ApiResult<Vec<PolicyInfo>> {
+        let engine = self.engine().await;
+        let stored = match engine.store() {
+            Some(store) => Some(store.policies().await),
+            None => None,
+        };
+        let agent = self.agent.lock().await;
+        let Some(cluster) = agent.state.cluster() else { return Ok(stored.unwrap_or_default()) };
+        let mut all = stored.unwrap_or_else(|| {
+            let written =
+                cluster.policies.iter().filter(|(_, policy)| policy.subjects != Selector::Unidentified);
+            written.map(|(name, policy)| info(name, policy)).collect()
+        });
+        for policy in &mut all {
+            policy.network_label =
+                cluster.networks.get(&policy.text.network).and_then(|network| network.label.clone());
+        }
+        Ok(all)
+    }
+
+    async fn policy(&self, name: String) -> ApiResult<PolicyInfo> {
+        let mut found = self.find_policy(&name).await?;
+        let agent = self.agent.lock().await;
+        if let Some(policy) = agent.state.cluster().and_then(|cluster| cluster.policies.get(&found.name)) {
+            found.denials = denials(&found.name, policy, &agent.reconciler.datapath.rule_hits()?);
+        }
+        Ok(found)
+    }
+
+    async fn policy_create(&self, mut create: PolicyCreate) -> ApiResult<PolicyInfo> {
+        // The request may use the network's label.
+        create.text.network = self.network(create.text.network).await?.name;
+        let name = create.name.clone();
+        if create.managed {
+            let id = name.parse::<ServiceId>().ok().filter(|id| id.network() == create.text.network);
+            id.ok_or_else(|| {
+                ApiError::invalid("a managed policy is named NETWORK.SERVICE; leave out `managed`")
+            })?;
+        } else {
+            check_name(&name, false).map_err(ApiError::invalid)?;
+            let policy = create.text.parse(create.stack.as_deref()).map_err(EditError::Policy)?;
+            let agent = self.agent.lock().await;
+            agent.state.network(&policy.network).map_or(Ok(()), |network| check_egress(&policy, network))?;
+        }
+        self.edit(Edit::PutPolicy(create)).await?;
+        self.policy(name).await
+    }
+
+    async fn policy_delete(&self, name: String) -> ApiResult<()> {
+        self.edit(Edit::DeletePolicy(self.find_policy(&name).await?.name)).await
+    }
+}
+
+impl Handle {
+    /// Finds a policy by its name, or by its Swarm service if that is unique.
+    async fn find_policy(&self, name: &str) -> ApiResult<PolicyInfo> {
+        let (named, others): (Vec<_>, Vec<_>) =
+            self.policies().await?.into_iter().partition(|policy| policy.name == name);
+        let is_of_service = |policy: &PolicyInfo| {
+            policy.managed
+                && policy.text.has_rules()
+                && policy.name.split_once('.').is_some_and(|(_, service)| service == name)
+        };
+        named
+            .into_iter()
+            .next()
+            .map_or_else(|| only_match(others.into_iter().filter(is_of_service), "policy", name), Ok)
+    }
+}
+
+/// Refuses egress rules in a network whose containers reach the outside through Docker's bridge.
+fn check_egress(policy: &Policy, network: &Network) -> ApiResult<()> {
+    let is_dockers = network.label.is_some();
+    if is_dockers && !network.egress && !network.internal && !policy.egress.is_empty() {
+        return Err(ApiError::conflict(format!(
+            "the containers of network {} bypass egress rules through docker_gwbridge; leave out --allow-to and --deny-to, or create the network with -o egress or -o internal",
+            quoted(network.label.as_ref().unwrap_or(&network.name))
+        )));
+    }
+    Ok(())
+}
+
+/// Describes a policy whose text is not stored.
+fn info(name: &str, policy: &Policy) -> PolicyInfo {
+    let join = |rules: &Vec<Rule>| {
+        let mut texts: Vec<&str> = rules.iter().map(|rule| rule.text.as_str()).collect();
+        texts.dedup();
+        if texts.is_empty() { "none".to_owned() } else { texts.join(", ") }
+    };
+    let denies = |rules: &Vec<Rule>| (!rules.is_empty()).then(|| join(rules));
+    let text = PolicyText {
+        network: policy.network.clone(),
+        subjects: policy.subjects.to_string(),
+        allow_from: policy.ingress.allow.as_ref().map(join),
+        allow_to: policy.egress.allow.as_ref().map(join),
+        deny_from: denies(&policy.ingress.deny),
+        deny_to: denies(&policy.egress.deny),
+        audit: policy.audit,
+    };
+    PolicyInfo { name: name.to_owned(), text, ..PolicyInfo::default() }
+}
+
+/// The counters of a policy. The implicit rule for starting containers is listed once it has denied something.
+fn denials(name: &str, policy: &Policy, hits: &BTreeMap<PolicyId, u64>) -> Vec<Denials> {
+    let (implicit, mut seen) = (Selector::Unidentified.to_string(), BTreeSet::new());
+    let all =
+        counters(name, policy).filter(|(.., id)| seen.insert(*id)).map(|(direction, rule, id)| Denials {
+            direction: direction.to_string(),
+            rule: rule.map(str::to_owned),
+            packets: hits.get(&id).copied().unwrap_or_default(),
+        });
+    all.filter(|denials| denials.packets > 0 || denials.rule.as_ref() != Some(&implicit)).collect()
+}

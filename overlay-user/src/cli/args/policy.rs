@@ -1,0 +1,62 @@
+//! Arguments of `overlay policy`.
+
+use clap::{ArgGroup, Args, Subcommand};
+
+use super::{Named, Output};
+
+const ADD_HELP: &str = "\
+RULES is `none`, or rules separated by commas. A rule is a PEER, then its PORTs separated by spaces; without ports it covers all traffic.
+PEER is a service's name, stack:NAME, label:NAME, endpoint:NAME, network:NAME, an address, a prefix, nodes, outside or any.
+PORT is N[-M][/tcp|/udp|/sctp] or icmp.
+
+Example: overlay policy add db --network blue --for label:db --allow-from 'label:app 5432'
+         overlay policy add app --network blue --for label:app --allow-to 'label:db 5432, outside 443 53/udp' --audit";
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Policy {
+    /// Restrict the connections of some endpoints of a network
+    #[command(after_help = ADD_HELP)]
+    Add(Box<PolicyAdd>),
+    /// List network policies
+    #[command(after_help = "Example: overlay policy list -o json")]
+    List(Output),
+    /// Show a policy, and what each rule has denied on this node
+    #[command(after_help = "Example: overlay policy show db")]
+    Show(Named),
+    /// Delete a policy
+    #[command(after_help = "Example: overlay policy delete db")]
+    Delete(Named),
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("rules").required(true).multiple(true))]
+pub(in crate::cli) struct PolicyAdd {
+    /// Policy name
+    pub(in crate::cli) name: String,
+    /// Network of the endpoints
+    #[arg(long)]
+    pub(in crate::cli) network: String,
+    /// Endpoints that the policy applies to
+    #[arg(long = "for", value_name = "PEER")]
+    pub(in crate::cli) subjects: String,
+    /// Accept these connections, and deny all others
+    #[arg(long, value_name = "RULES", group = "rules")]
+    pub(in crate::cli) allow_from: Vec<String>,
+    /// Let the endpoints open these connections, and deny all others
+    #[arg(long, value_name = "RULES", group = "rules")]
+    pub(in crate::cli) allow_to: Vec<String>,
+    /// Never accept these connections
+    #[arg(long, value_name = "RULES", group = "rules")]
+    pub(in crate::cli) deny_from: Vec<String>,
+    /// Never let the endpoints open these connections
+    #[arg(long, value_name = "RULES", group = "rules")]
+    pub(in crate::cli) deny_to: Vec<String>,
+    /// Only count what would be denied
+    #[arg(long)]
+    pub(in crate::cli) audit: bool,
+    /// Replace the policy of that name, if there is one
+    #[arg(long)]
+    pub(in crate::cli) replace: bool,
+    #[command(flatten)]
+    pub(in crate::cli) output: Output,
+}

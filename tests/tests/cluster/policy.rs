@@ -1,0 +1,97 @@
+//! `overlay policy` with real agents and traffic.
+
+use std::env;
+
+use overlay_lab::{run, skip};
+use overlay_tests::{
+    fleet::{Fleet, until},
+    support::container,
+};
+use overlay_user::api::types::PolicyInfo;
+
+use crate::site::{ROUTED, TIMEOUT, assert_refused, fleet, ok, wait_healthy, wait_reaches};
+
+/// Whether a container gets a reply from `db`.
+fn reaches_db(fleet: &Fleet, from: &str) -> bool {
+    container(&fleet.lab, from).netns.ping(container(&fleet.lab, "db").ips[0])
+}
+
+/// Waits until the host of `db` has the policy in this mode, and returns how many packets it has counted.
+fn denied(fleet: &Fleet, audit: bool) -> u64 {
+    let policy = || fleet.get::<PolicyInfo>(1, "/v1/policies/db").ok();
+    until("the policy arrives", TIMEOUT, || {
+        policy().is_some_and(|policy| policy.text.audit == audit && !policy.denials.is_empty())
+    });
+    policy().expect("a policy").denials[0].packets
+}
+
+#[test]
+fn a_policy_is_audited_enforced_kept_and_deleted() {
+    const ADD: &str = "policy add db --network blue --for endpoint:db --allow-from endpoint:app";
+    let mut fleet = fleet("policy", ROUTED, &[(0, "app"), (0, "proxy"), (1, "db")]);
+    let host = &fleet.lab.hosts[0];
+    assert_refused(host, &format!("{ADD},5432"), "--allow-from: \"5432\" is a port without a peer");
+    assert_refused(host, &ADD.replace("blue", "red"), "there is no network \"red\"");
+    assert_refused(host, &ADD.replace("add db", "add blue.db"), "not a valid name");
+    assert_refused(host, "policy show db", "there is no policy");
+
+    ok(host, &format!("{ADD} --audit"));
+    assert_eq!(denied(&fleet, true), 0);
+    until("the audit counts what it lets pass", TIMEOUT, || {
+        reaches_db(&fleet, "proxy") && denied(&fleet, true) > 0
+    });
+    assert_refused(host, ADD, "--replace");
+    ok(host, &format!("{ADD} --replace"));
+    let audited = denied(&fleet, false);
+    until("the proxy is denied", TIMEOUT, || !reaches_db(&fleet, "proxy") && denied(&fleet, false) > audited);
+    wait_reaches(&fleet, "app", "db");
+    assert_eq!(ok(host, "policy list").as_array().map(Vec::len), Some(1));
+    let shown = run(fleet.lab.hosts[1].overlay().args(["policy", "show", "db"])).expect("shown");
+    assert!(shown.contains("allow-from endpoint:app") && shown.contains("ingress    not allowed"), "{shown}");
+    wait_healthy(&fleet);
+
+    // The creator is down, and the other agent restarts after a crash.
+    fleet.lab.hosts[0].kill_agent().expect("killed");
+    fleet.lab.hosts[1].kill_agent().expect("killed");
+    fleet.lab.hosts[1].start_agent().expect("started");
+    assert!(denied(&fleet, false) > audited);
+    wait_reaches(&fleet, "app", "db");
+    assert!(!reaches_db(&fleet, "proxy"));
+    ok(&fleet.lab.hosts[1], "policy delete db");
+    wait_reaches(&fleet, "proxy", "db");
+}
+
+#[test]
+fn a_node_of_an_earlier_release_is_named_and_keeps_working() {
+    const ADD: &str = "policy add db --network blue --for any --allow-from none";
+    let Some(previous) = env::var_os("OVERLAY_BIN_PREVIOUS") else {
+        return skip(
+            "policy::a_node_of_an_earlier_release",
+            "OVERLAY_BIN_PREVIOUS does not name the binary of a release",
+        );
+    };
+    let mut fleet = Fleet::unstarted("policyold", 2);
+    let seed = fleet.lab.hosts[0].vtep.to_string();
+    let token =
+        run(fleet.lab.hosts[0].overlay().args(["cluster", "init", "--seed", &seed])).expect("a token");
+    fleet.lab.hosts[1].join = Some(token.trim().to_owned());
+    fleet.lab.hosts[1].overlay = previous.into();
+    fleet.lab.hosts[0].start_agent().expect("started");
+    ok(&fleet.lab.hosts[0], &format!("network create blue {ROUTED}"));
+    ok(&fleet.lab.hosts[0], ADD);
+    fleet.lab.hosts[1].start_agent().expect("started");
+    let [new, old] = [0, 1].map(|host| &fleet.lab.hosts[host]);
+    let is_named = || {
+        let mut problems = fleet.status(0).problems.into_iter();
+        problems.any(|problem| problem.code == "node_without_policy" && problem.message.contains(&old.name))
+    };
+    until("the old node is named", TIMEOUT, is_named);
+    assert_refused(new, &ADD.replace("add db", "add other"), "upgrade it first");
+    until("the old node knows the network", TIMEOUT, || old.query(&["network", "show", "blue"]).is_ok());
+    assert_eq!(old.status().expect("a status")["state"], "healthy");
+    run(old.overlay().args(["network", "delete", "blue"])).expect("deleted");
+    until("the policy is deleted with its network", TIMEOUT, || {
+        ok(new, "policy list") == serde_json::json!([])
+    });
+    assert!(!is_named());
+}

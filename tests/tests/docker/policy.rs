@@ -1,0 +1,143 @@
+//! Network policy from the labels of a stack.
+
+use anyhow::{Result, ensure};
+use overlay_lab::docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, DockerLab, until};
+
+use crate::{
+    cli::{is_ours, overlay, refused, rows, wait_reported},
+    scenario::swarm,
+};
+
+/// The stack of the manual. Each proxy also tries every address of the network from its first moment on, and logs the
+/// names of the servers that reply.
+const STACK: &str = r#"
+version: "3.7"
+services:
+  proxy:
+    image: busybox:test
+    command:
+      - sh
+      - -c
+      - while true; do for i in 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24; do timeout 1 wget -qO- http://10.9.0.$$i/ 2>&- & done; sleep 0.5; done
+    stop_grace_period: 1s
+    networks: [net]
+  app:
+    image: web:test
+    hostname: app
+    networks: [net]
+    deploy:
+      labels:
+        overlay.allow-from: "proxy 80"
+  db:
+    image: web:test
+    hostname: db
+    networks: [net]
+    deploy:
+      labels:
+        overlay.allow-from: "app 80"
+networks:
+  net:
+    driver: ours:test
+    driver_opts: { policy: "true" }
+    attachable: true
+    ipam: { config: [{ subnet: 10.9.0.0/24 }] }
+"#;
+const NET: &str = "shop_net";
+
+/// The name of the server that replies to a container.
+fn fetch(lab: &DockerLab, client: &Container, server: &str) -> Result<String> {
+    lab.engine(client.host)?.exec(&client.id, &["timeout", "2", "wget", "-qO-", &format!("http://{server}/")])
+}
+
+/// Waits until every task of a service reaches the VIP and every task of another.
+fn wait_reaches(lab: &DockerLab, clients: &str, service: &str) -> Result<()> {
+    until(&format!("{clients} reaches {service}"), CONVERGE_TIMEOUT, || {
+        let tasks = lab.tasks(&format!("shop_{service}"))?;
+        let mut servers =
+            tasks.iter().map(|task| Ok(task.ip(NET, false)?.to_string())).collect::<Result<Vec<_>>>()?;
+        servers.push(service.to_owned());
+        for client in lab.tasks(&format!("shop_{clients}"))? {
+            for server in &servers {
+                ensure!(fetch(lab, &client, server)?.trim() == service, "another server replies at {server}");
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Checks the allowed connections, and that no proxy has ever had a reply from a database.
+fn check(lab: &DockerLab) -> Result<()> {
+    wait_reaches(lab, "proxy", "app")?;
+    wait_reaches(lab, "app", "db")?;
+    for proxy in lab.tasks("shop_proxy")? {
+        ensure!(fetch(lab, &proxy, "db").is_err(), "the proxy reaches the database's VIP");
+        let log = until("the proxy logs replies", CONVERGE_TIMEOUT, || {
+            let log = lab.engine(proxy.host)?.docker(&["logs", &proxy.id])?;
+            ensure!(log.contains("app"), "the log is {log:?}");
+            Ok(log)
+        })?;
+        ensure!(!log.contains("db"), "the proxy has reached a database");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_proxy_reaches_the_app_and_never_the_database() -> Result<()> {
+    if !is_ours("policy::the_proxy_reaches_the_app_and_never_the_database") {
+        return Ok(());
+    }
+    let lab = swarm("policy")?;
+    let manager = lab.manager()?;
+    manager.stack_deploy("shop", STACK)?;
+    for (count, services) in
+        [(1, ["shop_proxy", "shop_app", "shop_db"]), (2, ["shop_db", "shop_app", "shop_proxy"])]
+    {
+        for service in services {
+            lab.wait_tasks(service, 1)?;
+            lab.service_scale(service, count)?;
+            lab.wait_tasks(service, count)?;
+        }
+        check(&lab)?;
+    }
+    for service in ["shop_db", "shop_app"] {
+        let before = lab.tasks(service)?;
+        lab.service_update(
+            service,
+            &["--force", "--update-order", "start-first", "--update-monitor", "500ms"],
+        )?;
+        until("all tasks are replaced", 2 * CONVERGE_TIMEOUT, || {
+            let now = lab.tasks(service)?;
+            ensure!(
+                now.len() == 2 && now.iter().all(|task| before.iter().all(|old| old.id != task.id)),
+                "not yet"
+            );
+            Ok(())
+        })?;
+    }
+    check(&lab)?;
+    ensure!(rows(manager, &["policy", "list"])?.len() == 2, "app and db have a policy");
+    wait_reported(manager, "problems", &[])?;
+
+    // A standalone container is opened once it is known.
+    let run = ["run", "--detach", "--name", "shell", "--network", NET, BUSYBOX, "sleep", "1000000"];
+    manager.docker(&run)?;
+    let proxy = lab.tasks("shop_proxy")?.remove(0).ip(NET, false)?.to_string();
+    until("it reaches the proxy", CONVERGE_TIMEOUT, || {
+        manager.exec("shell", &["ping", "-c1", "-W1", &proxy])
+    })?;
+    ensure!(manager.exec("shell", &["timeout", "2", "wget", "-qO-", "http://db/"]).is_err(), "it reaches db");
+
+    lab.service_update("shop_db", &["--label-add", "overlay.allow-from=app:80"])?;
+    wait_reported(manager, "problems", &["shop_db", "app:80", "policy_refused"])?;
+    check(&lab)?;
+    let labels = ["--label-add", "overlay.allow-from=stack:shop 80", "--label-add", "overlay.allow-to=none"];
+    lab.service_update("shop_db", &labels)?;
+    wait_reported(manager, "problems", &["shop_db", "docker_gwbridge"])?;
+    wait_reaches(&lab, "proxy", "db")?;
+    let failure = |words: &[&str]| overlay(manager, words).map(|output| output.to_string());
+    refused(
+        failure(&["policy", "add", "out", "--network", NET, "--for", "any", "--allow-to", "none"]),
+        &["docker_gwbridge"],
+    )?;
+    refused(failure(&["policy", "delete", "shop_db"]), &["remove the labels"])
+}
