@@ -68,7 +68,8 @@ impl Kernel {
     /// The module directory, after creating the index that `modprobe` needs.
     pub(super) fn indexed_modules(&self) -> Result<PathBuf> {
         run(Command::new("depmod").arg("--basedir").arg(&self.dir).arg(&self.release))?;
-        Ok(self.tree())
+        // `lib` may be a symbolic link, which mksquashfs does not follow.
+        Ok(fs::canonicalize(self.tree())?)
     }
 
     /// Whether it has netkit (Linux 6.7), which Debian enables.
