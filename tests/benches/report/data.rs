@@ -6,13 +6,22 @@ use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The operations that `bench count` measures: JSON key and column heading.
-const COUNTED: [(&str, &str); 4] = [
+/// The columns of a table: JSON key and heading.
+type Figures = [(&'static str, &'static str)];
+
+/// The operations that `bench count` measures over veth.
+const OVER_VETH: [(&str, &str); 4] = [
     ("rr", "TCP round trip"),
     ("udp-rr", "UDP round trip"),
     ("crr", "TCP connection"),
     ("stream", "64 KiB of a stream"),
 ];
+/// Those over NICs.
+const OVER_NICS: [(&str, &str); 3] =
+    [("iperf3", "64 KiB of iperf3"), ("rr", "TCP round trip"), ("pktgen", "64-byte packet")];
+/// Those on one node alone.
+const ON_ONE_NODE: [(&str, &str); 2] =
+    [("forward", "packet to a NodePort"), ("flood", "foreign VXLAN packet")];
 
 /// The figures of the timed benchmark that the manual shows: JSON key and column heading.
 const TIMED: [(&str, &str); 4] = [
@@ -22,8 +31,8 @@ const TIMED: [(&str, &str); 4] = [
     ("stream", "TCP stream, Gbit/s"),
 ];
 
-/// The row that the other rows of a table are compared with.
-const BASELINE: &str = "hosts";
+/// The rows that the other rows of a table are compared with.
+const BASELINES: [&str; 2] = ["hosts", "kube-proxy"];
 
 /// The tables by name.
 pub(crate) type Data = BTreeMap<String, Table>;
@@ -44,7 +53,17 @@ pub(crate) struct Table {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Row {
     pub(crate) label: String,
-    pub(crate) values: Vec<f64>,
+    /// `None` where a figure does not apply.
+    pub(crate) values: Vec<Option<f64>>,
+    /// The largest range of a figure's windows, in percent of the figure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spread: Option<f64>,
+}
+
+impl Row {
+    fn first(&self) -> f64 {
+        self.values.first().copied().flatten().unwrap_or_default()
+    }
 }
 
 impl Table {
@@ -52,14 +71,15 @@ impl Table {
         self.rows.iter().find(|row| row.label == label)
     }
 
-    /// A row's values as multiples of plain hosts, if the table has those.
-    pub(crate) fn ratios(&self, row: &Row) -> Option<Vec<f64>> {
-        let baseline = self.row(BASELINE)?;
-        Some(row.values.iter().zip(&baseline.values).map(|(value, base)| value / base).collect())
+    /// A row's value as a multiple of the table's baseline, where it has one.
+    pub(crate) fn ratio(&self, row: &Row, column: usize) -> Option<f64> {
+        let baseline = BASELINES.iter().find_map(|label| self.row(label))?;
+        Some((*row.values.get(column)?)? / (*baseline.values.get(column)?)?)
     }
 }
 
-/// Replaces the tables that a result file has: `timed`, or `count-SERIES` for each kernel.
+/// Replaces the tables that a result file has: `timed`, or for each kernel `count-SERIES`, `NIC-SERIES` and
+/// `forwarding-SERIES`.
 pub(crate) fn import(data: &mut Data, text: &str, commit: &str) -> Result<()> {
     let results: BTreeMap<String, Value> = serde_json::from_str(text)?;
     if let (Some(facts), Some(figures)) = (results.get("facts"), results.get("figures")) {
@@ -70,26 +90,50 @@ pub(crate) fn import(data: &mut Data, text: &str, commit: &str) -> Result<()> {
         return Ok(());
     }
     for (series, counts) in &results {
-        data.insert(
-            format!("count-{series}"),
-            counted(series, counts, commit).context("a count is missing")?,
-        );
+        let tables: Vec<(&str, &Figures)> = match counts["nic"].as_str().context("the NIC is missing")? {
+            "veth" => vec![("count", &OVER_VETH)],
+            nic => vec![(nic, &OVER_NICS), ("forwarding", &ON_ONE_NODE)],
+        };
+        for (name, figures) in tables {
+            let table = counted(counts, figures, commit).context("a count is missing")?;
+            if !table.rows.is_empty() {
+                data.insert(format!("{name}-{series}"), table);
+            }
+        }
     }
     Ok(())
 }
 
-fn counted(series: &str, counts: &Value, commit: &str) -> Option<Table> {
-    let modes = counts["instructions"].as_object()?;
-    let mut rows = rows(modes.keys(), COUNTED, |mode, figure| modes[mode][figure].as_f64())?;
-    rows.sort_by(|a, b| a.values[0].total_cmp(&b.values[0]));
-    let labels: Vec<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+/// The table of the modes that have the first figure, which orders them. Only `flood` may be missing.
+fn counted(counts: &Value, figures: &Figures, commit: &str) -> Option<Table> {
+    let mut modes = counts["instructions"].as_object()?.clone();
+    modes.retain(|_, counted| counted[figures[0].0].is_number());
+    let row = |(mode, counted): (&String, &Value)| {
+        let value = |(figure, _): &(&str, &str)| {
+            let value = counted[figure].as_f64();
+            (value.is_some() || *figure == "flood").then_some(value)
+        };
+        let spreads = figures.iter().filter_map(|(figure, _)| counts["spread"][mode][figure].as_f64());
+        Some(Row {
+            label: mode.clone(),
+            values: figures.iter().map(value).collect::<Option<_>>()?,
+            spread: spreads.reduce(f64::max),
+        })
+    };
+    let mut rows: Vec<Row> = modes.iter().map(row).collect::<Option<_>>()?;
+    rows.sort_by(|a, b| a.first().total_cmp(&b.first()));
     Some(Table {
-        command: format!("cargo xtask bench count --kernel {series} --modes {}", labels.join(",")),
+        command: without_output(&counts["command"])?,
         commit: commit.to_owned(),
         machine: format!("Linux {} in QEMU", counts["release"].as_str()?),
-        columns: columns(COUNTED),
+        columns: columns(figures),
         rows,
     })
+}
+
+/// A command without its `--json FILE`, which must come last.
+fn without_output(command: &Value) -> Option<String> {
+    Some(command.as_str()?.split(" --json").next()?.to_owned())
 }
 
 fn timed(run: &Value, figures: &Value, commit: &str) -> Option<Table> {
@@ -98,38 +142,31 @@ fn timed(run: &Value, figures: &Value, commit: &str) -> Option<Table> {
         median(mode, figure)
             .map(|value| if value < 100.0 { (value * 10.0).round() / 10.0 } else { value.round() })
     };
-    let mut rows = rows(figures["rr"]["modes"].as_object()?.keys(), TIMED, rounded)?;
-    rows.sort_by(|a, b| b.values[0].total_cmp(&a.values[0]));
+    let row = |mode: &String| {
+        let values =
+            TIMED.iter().map(|(figure, _)| rounded(mode, figure).map(Some)).collect::<Option<_>>()?;
+        Some(Row { label: mode.clone(), values, spread: None })
+    };
+    let mut rows: Vec<Row> = figures["rr"]["modes"].as_object()?.keys().map(row).collect::<Option<_>>()?;
+    rows.sort_by(|a, b| b.first().total_cmp(&a.first()));
     Some(Table {
-        command: run["command"].as_str()?.split(" --json").next()?.to_owned(),
+        command: without_output(&run["command"])?,
         commit: commit.to_owned(),
         machine: format!("{}, CPUs: {}", run["kernel"].as_str()?, run["CPU"].as_str()?),
-        columns: columns(TIMED),
+        columns: columns(&TIMED),
         rows,
     })
 }
 
-fn columns(figures: [(&str, &str); 4]) -> Vec<String> {
-    std::iter::once("path").chain(figures.map(|(_, heading)| heading)).map(str::to_owned).collect()
-}
-
-fn rows<'a>(
-    modes: impl Iterator<Item = &'a String>,
-    figures: [(&str, &str); 4],
-    value: impl Fn(&str, &str) -> Option<f64>,
-) -> Option<Vec<Row>> {
-    let row = |mode: &String| {
-        let values = figures.iter().map(|(figure, _)| value(mode, figure)).collect::<Option<_>>()?;
-        Some(Row { label: mode.clone(), values })
-    };
-    modes.map(row).collect()
+fn columns(figures: &Figures) -> Vec<String> {
+    std::iter::once("path").chain(figures.iter().map(|(_, heading)| *heading)).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const COUNTS: &str = r#"{"7": {"release": "7.3", "instructions": {
+    const COUNTS: &str = r#"{"7": {"release": "7.3", "nic": "veth", "command": "count --json x", "instructions": {
         "bridge": {"rr": 300, "udp-rr": 400, "crr": 500, "stream": 600},
         "hosts": {"rr": 200, "udp-rr": 200, "crr": 200, "stream": 200}}}}"#;
 
@@ -138,8 +175,23 @@ mod tests {
         let mut data = Data::new();
         import(&mut data, COUNTS, "abc").expect("imported");
         let table = &data["count-7"];
-        assert_eq!(table.command, "cargo xtask bench count --kernel 7 --modes hosts,bridge");
-        assert_eq!(table.ratios(&table.rows[1]), Some(vec![1.5, 2.0, 2.5, 3.0]));
+        assert_eq!(table.command, "count");
+        assert_eq!([0, 3].map(|column| table.ratio(&table.rows[1], column)), [Some(1.5), Some(3.0)]);
+    }
+
+    #[test]
+    fn counts_of_one_node_get_a_table_of_their_own() {
+        let counts = r#"{"7": {"release": "7.3", "nic": "virtio", "command": "count", "instructions": {
+            "hosts": {"iperf3": 300, "rr": 40, "pktgen": 10},
+            "kube-proxy": {"forward": 20},
+            "nodeport": {"forward": 10, "flood": 5}},
+            "spread": {"nodeport": {"forward": 0.1, "flood": 0.5}}}}"#;
+        let mut data = Data::new();
+        import(&mut data, counts, "abc").expect("imported");
+        assert_eq!(data["virtio-7"].rows.len(), 1);
+        let table = &data["forwarding-7"];
+        let ours = &table.rows[0];
+        assert_eq!((table.ratio(ours, 0), table.ratio(ours, 1), ours.spread), (Some(0.5), None, Some(0.5)));
     }
 
     #[test]

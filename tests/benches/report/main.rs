@@ -23,7 +23,7 @@ const PLOT: &str = "docs/benchmarks.svg";
 #[derive(Debug, clap::Parser)]
 #[command(
     bin_name = "cargo xtask bench report",
-    after_help = "Example:\n  cargo xtask bench count --kernel 6.12 --modes hosts,docker,ours --json count.json\n  cargo xtask bench report count.json"
+    after_help = "Example:\n  cargo xtask bench count --kernel 6.12 --modes hosts,docker,ours,direct --json count.json\n  cargo xtask bench report count.json"
 )]
 struct Options {
     /// Results to import first, as `bench --json` and `bench count --json` write them.

@@ -19,6 +19,8 @@ pub(crate) fn fill(page: &str, data: &Data) -> Result<String> {
 
 fn render(table: &Table) -> String {
     let Table { command, commit, machine, columns, rows } = table;
+    let spread = rows.iter().any(|row| row.spread.is_some()).then_some("spread");
+    let columns: Vec<&str> = columns.iter().map(String::as_str).chain(spread).collect();
     let heading =
         format!("| {} |\n|---|{}\n", columns.join(" | "), "--:|".repeat(columns.len().saturating_sub(1)));
     let rows: String =
@@ -27,10 +29,11 @@ fn render(table: &Table) -> String {
 }
 
 fn cells(table: &Table, row: &Row) -> String {
-    let ratios = table.ratios(row);
-    let cell = |(column, value): (usize, &f64)| match ratios.as_ref().and_then(|ratios| ratios.get(column)) {
-        Some(ratio) => format!("{value} ({ratio:.2})"),
-        None => value.to_string(),
+    let cell = |(column, value): (usize, &Option<f64>)| match (value, table.ratio(row, column)) {
+        (Some(value), Some(ratio)) => format!("{value} ({ratio:.2})"),
+        (Some(value), None) => value.to_string(),
+        (None, _) => "-".to_owned(),
     };
-    row.values.iter().enumerate().map(cell).collect::<Vec<_>>().join(" | ")
+    let spread = row.spread.map(|percent| format!("{percent:.1} %"));
+    row.values.iter().enumerate().map(cell).chain(spread).collect::<Vec<_>>().join(" | ")
 }

@@ -14,45 +14,55 @@ use plotters::{
 
 use crate::data::Data;
 
-/// The newest kernel on which Docker's overlay is counted.
-const TABLE: &str = "count-6.12";
+/// The table, column and heading of each group. Linux 6.12 is the newest kernel on which Docker's overlay is counted.
+const GROUPS: [(&str, usize, [&str; 2]); 5] = [
+    ("virtio-6.12", 0, ["iperf3 stream", "virtio-net"]),
+    ("virtio-6.12", 1, ["TCP round trip", "virtio-net"]),
+    ("virtio-6.12", 2, ["64-byte packet", "virtio-net"]),
+    ("count-6.12", 3, ["TCP stream", "veth"]),
+    ("count-6.12", 0, ["TCP round trip", "veth"]),
+];
 /// Row, legend and colour of each bar in a group.
-const BARS: [(&str, &str, RGBColor); 3] = [
+const BARS: [(&str, &str, RGBColor); 4] = [
     ("hosts", "plain hosts", RGBColor(170, 176, 184)),
-    ("ours", "overlay", RGBColor(217, 95, 30)),
+    ("direct", "overlay, direct routing", RGBColor(240, 170, 60)),
+    ("ours", "overlay, VXLAN", RGBColor(217, 95, 30)),
     ("docker", "Docker's overlay", RGBColor(55, 100, 165)),
 ];
 /// Width of a bar; a group has 1.
-const BAR_WIDTH: f64 = 0.26;
+const BAR_WIDTH: f64 = 0.22;
 const FONT: &str = "sans-serif";
 
 /// Returns the SVG.
 pub(crate) fn draw(data: &Data) -> Result<String> {
-    let table = data.get(TABLE).with_context(|| format!("the data file has no table {TABLE}"))?;
     let ratios = |(label, ..): &(&str, &str, RGBColor)| {
-        let ratios = table.row(label).and_then(|row| table.ratios(row));
-        ratios.with_context(|| format!("table {TABLE} has no row {label}; measure that mode too"))
+        let ratio = |(name, column, _): &(&str, usize, [&str; 2])| {
+            let ratio = data.get(*name).and_then(|table| table.ratio(table.row(label)?, *column));
+            ratio.with_context(|| format!("table {name} has no row {label}; measure that mode too"))
+        };
+        GROUPS.iter().map(ratio).collect()
     };
     let series: Vec<Vec<f64>> = BARS.iter().map(ratios).collect::<Result<_>>()?;
     let mut svg = String::new();
-    draw_bars(&mut svg, table.columns.get(1..).unwrap_or_default(), &series)?;
+    draw_bars(&mut svg, &series)?;
     Ok(svg)
 }
 
-fn draw_bars(svg: &mut String, groups: &[String], series: &[Vec<f64>]) -> Result<()> {
-    let top = series.iter().flatten().copied().fold(1.0, f64::max) * 1.15;
-    let area = SVGBackend::with_string(svg, (760, 340)).into_drawing_area();
+fn draw_bars(svg: &mut String, series: &[Vec<f64>]) -> Result<()> {
+    let top = series.iter().flatten().copied().fold(1.0, f64::max) * 1.3;
+    let area = SVGBackend::with_string(svg, (900, 400)).into_drawing_area();
     area.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&area)
-        .caption("CPU instructions between two hosts over veth, relative (lower is better)", (FONT, 20))
+        .caption("CPU instructions between two hosts, relative (lower is better)", (FONT, 20))
         .margin(12)
-        .build_cartesian_2d(-0.5..groups.len() as f64 - 0.5, -0.1 * top..top)?;
+        .build_cartesian_2d(-0.5..GROUPS.len() as f64 - 0.5, -0.16 * top..top)?;
     let text = |anchor| TextStyle::from((FONT, 16).into_font()).pos(Pos::new(HPos::Center, anchor));
-    let heading =
-        |(x, name): (usize, &String)| Text::new(name.clone(), (x as f64, -0.03 * top), text(VPos::Top));
-    chart.draw_series(groups.iter().enumerate().map(heading))?;
+    for (line, y) in [-0.02 * top, -0.09 * top].into_iter().enumerate() {
+        let headings = GROUPS.iter().map(|(.., heading)| heading[line]).enumerate();
+        chart.draw_series(headings.map(|(x, heading)| Text::new(heading, (x as f64, y), text(VPos::Top))))?;
+    }
     for (index, ((_, legend, colour), ratios)) in BARS.into_iter().zip(series).enumerate() {
-        let offset = (index as f64 - 1.0) * BAR_WIDTH;
+        let offset = (index as f64 - 1.5) * BAR_WIDTH;
         let tops = || ratios.iter().enumerate().map(|(group, ratio)| (group as f64 + offset, *ratio));
         let half = BAR_WIDTH * 0.46;
         chart
@@ -67,7 +77,7 @@ fn draw_bars(svg: &mut String, groups: &[String], series: &[Vec<f64>]) -> Result
     }
     chart
         .configure_series_labels()
-        .position(SeriesLabelPosition::Coordinate(570, 10))
+        .position(SeriesLabelPosition::Coordinate(660, 0))
         .label_font((FONT, 16))
         .draw()?;
     Ok(area.present()?)
