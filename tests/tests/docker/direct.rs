@@ -4,12 +4,15 @@ use anyhow::{Result, ensure};
 use overlay_lab::docker::{CONVERGE_TIMEOUT, WEB, until};
 
 use crate::{
-    cli::overlay,
+    cli::{is_ours, overlay},
     scenario::{reached, swarm},
 };
 
 #[test]
 fn tasks_are_routed_directly() -> Result<()> {
+    if !is_ours("direct::tasks_are_routed_directly") {
+        return Ok(());
+    }
     let lab = swarm("direct")?;
     lab.network_create("blue", &["-o", "routing=auto"])?;
     lab.service_create("web", "blue", &["--mode", "global"], &[WEB])?;
