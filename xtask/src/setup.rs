@@ -29,6 +29,7 @@ pub(crate) fn run() -> Result<()> {
         Group::Traffic,
         Group::Protocols,
         Group::Decoders,
+        Group::Analyzer,
         Group::Vm,
         Group::Docker,
         Group::Check,

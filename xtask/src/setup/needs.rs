@@ -25,6 +25,8 @@ pub(crate) enum Group {
     Cni,
     /// The fuzz targets: libFuzzer needs a C++ compiler.
     Decoders,
+    /// The NetworkPolicy analyzer, which is installed in a Python virtual environment.
+    Analyzer,
     /// The Debian package.
     Deb,
     /// Kubernetes nodes and the programs in their pods.
@@ -206,6 +208,9 @@ pub(crate) fn missing(groups: &[Group]) -> Result<Missing> {
             missing.packages.extend(not_installed(&[LLVM])?);
             missing.cargo.push(BPF_LINKER);
         }
+    }
+    if groups.contains(&Group::Analyzer) {
+        missing.packages.extend(not_installed(&["python3-venv"])?);
     }
     if groups.contains(&Group::Check) && project::find_command(CARGO_DENY.name).is_none() {
         missing.cargo.push(CARGO_DENY);

@@ -124,7 +124,7 @@ impl Tier {
             Self::Unit | Self::Sim => &[Group::Build],
             Self::Bench | Self::Encryption => &[Group::Build, Group::Lab, Group::Vm],
             Self::Cni => &[Group::Build, Group::Lab, Group::Cni],
-            Self::KubeProxy => &[Group::Build, Group::Lab, Group::Traffic],
+            Self::KubeProxy => &[Group::Build, Group::Lab, Group::Traffic, Group::Analyzer],
             Self::Prog => &[Group::Build, Group::Lab],
             Self::Netns
             | Self::Peer
