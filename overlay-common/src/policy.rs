@@ -103,7 +103,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// That of a packet that only rules for all traffic cover.
+    /// No protocol or port. Only a rule for all traffic matches it.
     pub const NONE: Self = Self { port: 0, protocol: 0, is_unknown: false };
 }
 

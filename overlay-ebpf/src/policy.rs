@@ -18,8 +18,8 @@ pub(crate) const ALLOWED: Outcome = -30;
 /// The rules deny it.
 pub(crate) const DENIED: Outcome = -31;
 
-/// What is judged, and the state of the walk along a list. It is in the `Context`, because the walk also runs within the
-/// walk along a group's listeners, where little stack is left.
+/// The input and state of a rule lookup. It is in the `Context`, because multicast replication also looks up rules and
+/// has little stack left.
 #[repr(C)]
 pub(crate) struct Query {
     /// The address of the endpoint's peer; zero if the frame is not IP.

@@ -62,9 +62,9 @@ impl fmt::Display for Direction {
 /// The rules of one direction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// What is denied whatever any policy allows.
+    /// Deny rules. They take precedence over the allow rules of all policies.
     pub deny: Vec<Rule>,
-    /// What is allowed. Even an empty list makes deny the default.
+    /// Allow rules. If the list is present, even empty, the default is deny.
     pub allow: Option<Vec<Rule>>,
 }
 
