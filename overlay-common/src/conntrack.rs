@@ -136,12 +136,22 @@ impl Progress {
             Self::REPLIED if !is_reply && is_ack => Self::ESTABLISHED,
             state => state,
         };
-        // A bare ACK, such as a window update, expects no reply.
-        if flags & (tcp::PSH | tcp::FIN) != 0 {
-            self.awaiting = 1 + is_reply as u8;
-        } else if self.awaiting != 1 + is_reply as u8 {
-            self.awaiting = 0;
-        }
+        self.awaiting = self.awaiting_after(segment);
+    }
+
+    /// The value of `awaiting` after a packet. A bare ACK, such as a window update, expects no reply.
+    #[inline(always)]
+    pub const fn awaiting_after(&self, segment: Segment) -> u8 {
+        let own = 1 + segment.is_reply as u8;
+        if segment.flags & (tcp::PSH | tcp::FIN) != 0 || self.awaiting == own { own } else { 0 }
+    }
+
+    /// Whether the connection has not expired, and a packet with these TCP flags changes nothing but `awaiting`.
+    #[inline(always)]
+    pub const fn is_steady(&self, flags: u8, now: Seconds) -> bool {
+        self.state == Self::ESTABLISHED
+            && self.seen.0 == now.0
+            && self.sent[0] | self.sent[1] | flags & (tcp::SYN | tcp::FIN | tcp::RST) == 0
     }
 
     #[inline(always)]
@@ -249,6 +259,23 @@ mod tests {
         assert!(!may_reopen_after(true, ACK, 10) && !may_reopen_after(false, SYN, 11));
         assert!(may_reopen_after(false, SYN, 12));
         assert!(!may_reopen_after(true, ACK, 12) && may_reopen_after(false, PSH | ACK, 12));
+    }
+
+    #[test]
+    fn a_packet_of_a_steady_connection_changes_only_what_is_awaited() {
+        let established = Progress { state: Progress::ESTABLISHED, ..Progress::new(Seconds(1)) };
+        assert!(established.is_steady(PSH | ACK, Seconds(1)) && !established.is_steady(ACK, Seconds(2)));
+        for (flags, is_reply) in (0..=u8::MAX).flat_map(|flags| [(flags, false), (flags, true)]) {
+            for (awaiting, sent) in
+                [(0, [0, 0]), (1, [0, 0]), (2, [0, 0]), (0, [SYN_COUNT, 0]), (0, [0, FIN])]
+            {
+                let before = Progress { sent, awaiting, ..established };
+                let (segment, mut after) = (Segment { protocol: protocol::TCP, flags, is_reply }, before);
+                after.advance(segment, false, Seconds(1));
+                let steady = Progress { awaiting: before.awaiting_after(segment), ..before };
+                assert!(!before.is_steady(flags, Seconds(1)) || after == steady, "{before:?} {segment:?}");
+            }
+        }
     }
 
     #[test]

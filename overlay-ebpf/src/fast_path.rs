@@ -26,6 +26,12 @@ use crate::{
 #[unsafe(no_mangle)]
 static FAST_PATH: Global<u32> = Global::new(1);
 
+/// Whether any packet takes the fast path.
+#[inline(always)]
+pub(crate) fn is_enabled() -> bool {
+    FAST_PATH.load() != 0
+}
+
 /// Decides about a packet that has passed `check`. Returns the VNI and FDB entry to forward it to, for which it has then
 /// been rewritten. Without `local`, only to other nodes.
 #[inline(always)]
@@ -56,7 +62,7 @@ pub(crate) fn decide(
 #[inline(always)]
 pub(crate) fn check(pkt: &Packet<'_>, port: &Port) -> Option<(u64, Flow)> {
     let frame = pkt.at::<FrameV4>(0).ok()?;
-    if FAST_PATH.load() == 0 || pkt.has_vlan_tag() || !frame.macs.is_from(&port.macs[0]) {
+    if !is_enabled() || pkt.has_vlan_tag() || !frame.macs.is_from(&port.macs[0]) {
         return None;
     }
     let mac = frame.macs.dst();
@@ -102,7 +108,7 @@ pub(crate) struct Received {
 /// Classifies a packet from the underlay; `None` if it needs the slow path. `DECRYPTED`: it arrived through WireGuard.
 #[inline(always)]
 pub(crate) fn received<const DECRYPTED: bool>(pkt: &Packet<'_>) -> Option<Received> {
-    if FAST_PATH.load() == 0 || !pkt.is_for_host() || pkt.has_vlan_tag() {
+    if !is_enabled() || !pkt.is_for_host() || pkt.has_vlan_tag() {
         return None;
     }
     let config = maps::config().ok()?;

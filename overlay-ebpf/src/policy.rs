@@ -39,7 +39,7 @@ pub(crate) struct Query {
 impl Query {
     /// The rules decide about each copy.
     pub(crate) const JUDGED: u8 = 0;
-    /// The frame is ARP or neighbour discovery.
+    /// The frame is ARP or neighbour discovery, or comes from this node.
     pub(crate) const EXEMPT: u8 = 1;
     /// Endpoints with ingress rules get no copy.
     pub(crate) const UNPARSED: u8 = 2;

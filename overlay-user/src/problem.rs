@@ -280,6 +280,9 @@ problem_codes! {
     EndpointLost, "endpoint_lost", Degraded,
         "a container is attached, but neither the state directory nor a peer has its endpoint",
         "create its network again under the same name, or detach the container: ip link delete DEVICE";
+    EndpointIsolated, "endpoint_isolated", Degraded,
+        "an endpoint with a policy was rebuilt from the kernel's tables without its name and labels, so it is isolated",
+        "restart the container, or delete the endpoint and add it again with its name and labels";
     ServiceRefused, "service_refused", Degraded,
         "a service conflicts with another object; the Docker plugin reports this as a note",
         "delete the conflicting object, or the service";

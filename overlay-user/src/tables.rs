@@ -70,10 +70,17 @@ pub struct Tables {
 }
 
 impl Tables {
-    /// The entries of these tables whose keys occur in any of `others`, regardless of the values.
+    /// The entries of these tables whose keys occur in any of `others`, regardless of the values. An address set that only
+    /// some of them use is included whole.
     #[must_use]
     pub fn restricted_to(&self, others: &[&Self]) -> Self {
         let all = || others.iter();
+        let mut peers = select_entries(&self.peers, all().flat_map(|other| other.peers.keys()));
+        let used: Vec<_> = all().map(|other| other.used_sets()).collect();
+        for set in used.iter().flatten().filter(|set| !used.iter().all(|sets| sets.contains(set))) {
+            let members = self.peers.range((*set, IpNet::default())..).take_while(|((of, _), _)| of == set);
+            peers.extend(members);
+        }
         Self {
             node: self.node.clone().filter(|_| all().any(|other| other.node.is_some())),
             nets: select_entries(&self.nets, all().flat_map(|other| other.nets.keys())),
@@ -84,12 +91,17 @@ impl Tables {
             vips: select_entries(&self.vips, all().flat_map(|other| other.vips.keys())),
             routes: select_entries(&self.routes, all().flat_map(|other| other.routes.keys())),
             listeners: select_entries(&self.listeners, all().flat_map(|other| other.listeners.keys())),
-            peers: select_entries(&self.peers, all().flat_map(|other| other.peers.keys())),
+            peers,
             rules: select_entries(&self.rules, all().flat_map(|other| other.rules.keys())),
             ports: select_entries(&self.ports, all().flat_map(|other| other.ports.keys())),
             published: select_entries(&self.published, all().flat_map(|other| other.published.keys())),
             hooks: select_keys(&self.hooks, all().flat_map(|other| &other.hooks)),
         }
+    }
+
+    /// The address sets that the rules refer to.
+    fn used_sets(&self) -> BTreeSet<PolicyId> {
+        self.rules.values().flatten().map(|rule| PolicyId(rule.peers)).collect()
     }
 }
 

@@ -134,6 +134,8 @@ impl Connection {
     pub const POLICY: u16 = 1 << 10;
     /// With `POLICY`: the peer opened the connection.
     pub const ACCEPTED: u16 = 1 << 11;
+    /// With `ACCEPTED`: the peer is a socket of the endpoint's own node, which no rule can deny.
+    pub const OWN_NODE: u16 = 1 << 12;
 
     /// Whether any of these flags is set.
     #[inline(always)]
@@ -274,7 +276,7 @@ impl PortTracking {
         if original.has(Connection::FROM_POD) {
             self.has_direct = 1;
         }
-        if original.has(Connection::RETURN_PATH | Connection::RESERVATION) {
+        if original.has(Connection::RETURN_PATH | Connection::RESERVATION | Connection::POLICY) {
             return;
         }
         if self.is_client == 0 {

@@ -4,9 +4,9 @@ use aya_ebpf::programs::TcContext;
 use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
     DropReason, Ip16, MacAddr, copy,
-    fast_path::FrameV4,
+    fast_path::{FrameV4, FrameV6},
     fragment,
-    header::{Eth, FragmentHdr, Header as _, Ports, ethertype, protocol},
+    header::{Eth, FragmentHdr, Header, Ports, ethertype, protocol},
     icmp,
     map::{ConnectionKey, Fdb},
     mark, tcp,
@@ -14,7 +14,7 @@ use overlay_common::{
 
 use super::Tracking;
 use crate::{
-    helpers,
+    fast_path, helpers,
     inner::{MAX_OFFSET, Transport},
     maps::{self, Network},
     packet::{ETH, Packet},
@@ -143,6 +143,43 @@ pub(super) extern "C" fn parse(skb: Skb, ifindex: u64, direction: u64) -> Outcom
             (ifindex as u32, direction as u8, MacAddr::from_word(helpers::zero()));
         Ok(if read(&pkt, key, headers)? { DONE } else { NO_FLOW })
     })
+}
+
+/// Reads the tuple of a unicast fast-path packet, with the endpoint as its source. Returns `None` for any other packet.
+#[inline(always)]
+pub(super) fn read_fast(
+    pkt: &Packet<'_>,
+    key: &mut ConnectionKey,
+    headers: &mut Headers,
+    is_inbound: bool,
+) -> Option<()> {
+    let frame =
+        pkt.at::<FrameV4>(0).ok().filter(|frame| fast_path::is_enabled() && frame.macs.dst() & 1 == 0)?;
+    let (from, to) = if is_inbound { (&mut key.dst, &mut key.src) } else { (&mut key.src, &mut key.dst) };
+    let (ports, is_v6, flags);
+    if let Some(protocol) = frame.protocol() {
+        (*from, *to, key.protocol) = (Ip16::v4(frame.from), Ip16::v4(frame.to), protocol);
+        (ports, is_v6, flags) =
+            (u32::from_ne_bytes(frame.ports), false, tcp_flags::<FrameV4>(pkt, protocol)?);
+    } else {
+        let frame = pkt.at::<FrameV6>(0).ok()?;
+        (*from, *to, key.protocol) = (Ip16::v6(frame.from), Ip16::v6(frame.to), frame.protocol()?);
+        (ports, is_v6, flags) =
+            (u32::from_ne_bytes(frame.ports), true, tcp_flags::<FrameV6>(pkt, key.protocol)?);
+    }
+    let [a, b, c, d] = if is_inbound { ports.rotate_left(16) } else { ports }.to_ne_bytes();
+    (key.src_port, key.dst_port) = ([a, b], [c, d]);
+    headers.set_plain(is_v6, flags);
+    Some(())
+}
+
+/// The TCP flags of a frame `F`, which ends with its ports; 0 for UDP, and `None` for a truncated segment.
+#[inline(always)]
+fn tcp_flags<F: Header>(pkt: &Packet<'_>, protocol: u8) -> Option<u8> {
+    if protocol != protocol::TCP {
+        return Some(0);
+    }
+    pkt.at::<[u8; 20]>(F::LEN - Ports::LEN).ok().map(|header| header[tcp::FLAGS])
 }
 
 /// Whether an IPv4 packet's source MAC address is derived from its source IP address, which no external client's is.

@@ -3,11 +3,12 @@
 //! Such a connection has one entry without a twin, whose key has the endpoint as its source. It is judged again after the
 //! agent has changed any rule or set.
 
+mod entry;
+
 use overlay_common::{
-    DropReason, Ip16,
-    conntrack::{FRAGMENT_TIMEOUT, Progress, Segment},
+    DropReason, Ip16, MacAddr,
     header::{Eth, ethertype, icmpv6, protocol},
-    map::{Connection, ConnectionKey, Port},
+    map::{Connection, ConnectionKey, Fdb},
     policy::Service,
     tcp,
 };
@@ -15,7 +16,8 @@ use overlay_common::{
 use super::{Tracking, parse};
 use crate::{
     context::Context,
-    maps::{self, Added, Network, Stored},
+    helpers,
+    maps::{self, Network},
     packet::Packet,
     policy::{ALLOWED, DENIED, Query, judge},
     stage::{self, DONE, Outcome, Skb},
@@ -33,9 +35,8 @@ const OUTDATED_INGRESS: Outcome = -4;
 const UNSEEN_EGRESS: Outcome = -5;
 const UNSEEN_INGRESS: Outcome = -6;
 const UNSEEN_EITHER: Outcome = -7;
-
-/// The start of the default `net.ipv4.ip_local_port_range`.
-const FIRST_EPHEMERAL_PORT: u16 = 32768;
+/// The outcome of `find_fast` for a packet that needs `find`.
+const UNUSUAL: Outcome = -8;
 
 /// Checks a packet that the endpoint of a port sends or receives.
 #[inline(always)]
@@ -56,24 +57,58 @@ extern "C" fn run(skb: Skb, ifindex: u64, is_inbound: u64) -> Outcome {
 
 #[inline(always)]
 fn stages(skb: Skb, ifindex: u64, is_inbound: u64) -> Result<Outcome, DropReason> {
-    let has_flow = stage::result(parse::parse(skb, ifindex, is_inbound))? == DONE;
-    let found = stage::result(find(skb, has_flow.into(), is_inbound))?;
+    let mut found = find_fast(skb, ifindex, is_inbound);
+    if found == UNUSUAL {
+        let has_flow = stage::result(parse::parse(skb, ifindex, is_inbound))? == DONE;
+        found = find(skb, has_flow.into(), is_inbound);
+    }
     if found == ALLOWED {
         return Ok(ALLOWED);
     }
+    let found = stage::result(found)?;
     let is_outdated = matches!(found, OUTDATED_EGRESS | OUTDATED_INGRESS);
     let is_ingress = match found {
         SINGLE | NEW => is_inbound,
         OUTDATED_EGRESS | UNSEEN_EGRESS => 0,
         _ => 1,
     };
-    let mut verdict = stage::result(judge(ifindex, is_ingress, u64::from(!is_outdated)))?;
+    let is_own_node =
+        is_ingress != 0 && !is_outdated && stage::result(own_node(skb, ifindex, is_inbound))? == ALLOWED;
+    let mut verdict = if is_own_node {
+        ALLOWED
+    } else {
+        stage::result(judge(ifindex, is_ingress, u64::from(!is_outdated)))?
+    };
     if found == UNSEEN_EITHER && verdict == ALLOWED {
         stage::result(ask_about_egress())?;
         verdict = stage::result(judge(ifindex, 0, 1))?;
     }
-    stage::result(record(found, u64::from(verdict == ALLOWED), is_inbound, is_ingress))?;
+    // A reply to the node's address may be for a client that it masquerades. The peer's next packet will tell.
+    let found = if is_own_node && is_inbound == 0 { SINGLE } else { found };
+    stage::result(record(found, u64::from(verdict == ALLOWED), is_inbound, is_ingress, is_own_node.into()))?;
     Ok(verdict)
+}
+
+/// Returns `ALLOWED` if the packet's peer is the endpoint's own node, from which health checks come.
+#[unsafe(export_name = "policy_own_node")]
+#[inline(never)]
+extern "C" fn own_node(skb: Skb, ifindex: u64, is_inbound: u64) -> Outcome {
+    stage::run(skb, |pkt, Context { query, .. }| {
+        let is_own_node = if is_inbound != 0 {
+            is_from_own_node(&pkt)
+        } else {
+            let network = Network::of(maps::port(ifindex as u32)?);
+            let peer = maps::neigh(network, query.peer).and_then(|found| maps::fdb(network, found.0));
+            peer.is_ok_and(|fdb| fdb.flags() & Fdb::HOST != 0)
+        };
+        Ok(if is_own_node { ALLOWED } else { DONE })
+    })
+}
+
+/// Whether a socket of this host sent the packet. Its source address would not tell, because the host masquerades others.
+#[inline(always)]
+fn is_from_own_node(pkt: &Packet<'_>) -> bool {
+    pkt.has_socket() && maps::port(pkt.ifindex()).is_ok_and(|port| port.host_end != 0)
 }
 
 /// Prepares `Context::query` for the copies of a multicast frame.
@@ -86,9 +121,30 @@ pub(crate) extern "C" fn describe(skb: Skb) -> Outcome {
         Ok(ALLOWED) => Query::EXEMPT,
         _ => Query::UNPARSED,
     };
-    stage::run_without_packet(|context| {
-        context.query.copies = copies;
+    stage::run(skb, |pkt, context| {
+        context.query.copies = if is_from_own_node(&pkt) { Query::EXEMPT } else { copies };
         Ok(DONE)
+    })
+}
+
+/// `parse` and `find` in one step, for a fast-path packet.
+#[unsafe(export_name = "policy_find_fast")]
+#[inline(never)]
+extern "C" fn find_fast(skb: Skb, ifindex: u64, is_inbound: u64) -> Outcome {
+    stage::run(skb, |pkt, Context { tracking, query, .. }| {
+        let key = &mut tracking.packet.both().0.key;
+        if parse::read_fast(&pkt, key, &mut tracking.headers, is_inbound != 0).is_none() {
+            return Ok(UNUSUAL);
+        }
+        (key.ifindex, key.direction) = (ifindex as u32, ConnectionKey::POLICY);
+        key.via = MacAddr::from_word(helpers::zero());
+        (tracking.generation, tracking.now) = (maps::conntrack_config()?.generation, maps::seconds());
+        let found = tracking.packet.both().0.load(maps::port_tracking(ifindex as u32).has_external != 0);
+        if found.is_some_and(|stored| tracking.advance_steady(stored, is_inbound != 0)) {
+            return Ok(ALLOWED);
+        }
+        query.peer = tracking.key().dst;
+        tracking.find_verdict(found, query, is_inbound != 0)
     })
 }
 
@@ -104,7 +160,7 @@ extern "C" fn find(skb: Skb, has_flow: u64, is_inbound: u64) -> Outcome {
             ethertype::IPV4 | ethertype::IPV6 => {}
             ethertype::ARP => return Ok(ALLOWED),
             _ => {
-                query.peer = Ip16::from_halves(crate::helpers::zero(), 0);
+                query.peer = Ip16::from_halves(helpers::zero(), 0);
                 return Ok(SINGLE);
             }
         }
@@ -125,7 +181,8 @@ extern "C" fn find(skb: Skb, has_flow: u64, is_inbound: u64) -> Outcome {
             query.service = tracking.service(is_inbound);
             return Ok(SINGLE);
         }
-        tracking.find_verdict(query, is_inbound)
+        let found = tracking.packet.both().0.load(tracking.has_external);
+        tracking.find_verdict(found, query, is_inbound)
     })
 }
 
@@ -160,7 +217,13 @@ extern "C" fn ask_about_egress() -> Outcome {
 /// Stores the verdict on a packet for which `find` returned `found`. A denied packet makes no entry.
 #[unsafe(export_name = "policy_record")]
 #[inline(never)]
-extern "C" fn record(found: Outcome, is_allowed: u64, is_inbound: u64, is_ingress: u64) -> Outcome {
+extern "C" fn record(
+    found: Outcome,
+    is_allowed: u64,
+    is_inbound: u64,
+    is_ingress: u64,
+    is_own_node: u64,
+) -> Outcome {
     stage::run_without_packet(|context| {
         let (tracking, is_allowed) = (&mut context.tracking, is_allowed != 0);
         let is_reply = is_inbound != is_ingress;
@@ -176,141 +239,13 @@ extern "C" fn record(found: Outcome, is_allowed: u64, is_inbound: u64, is_ingres
                 }
             }
             _ if is_allowed && tracking.headers.flags & tcp::RST == 0 => {
-                tracking.open_verdict(is_ingress != 0, is_reply, found != NEW)?;
+                let origin = if is_own_node != 0 { Connection::OWN_NODE } else { 0 };
+                let start = if found == NEW { 0 } else { Connection::PICKED_UP };
+                tracking.open_verdict(is_ingress != 0, is_reply, origin | start)?;
             }
             _ => {}
         }
         tracking.record_fragment(is_allowed);
         Ok(DONE)
     })
-}
-
-impl Tracking {
-    /// Turns the packet's key into its connection's.
-    #[inline(always)]
-    fn orient(&mut self, is_inbound: bool) {
-        let key = &mut self.packet.both().0.key;
-        key.direction = ConnectionKey::POLICY;
-        if is_inbound {
-            (key.src, key.dst) = (key.dst, key.src);
-            // A later fragment has its datagram's ID there.
-            if !self.headers.is_later_fragment() {
-                (key.src_port, key.dst_port) = (key.dst_port, key.src_port);
-            }
-        }
-    }
-
-    /// What the connection is addressed to, if the endpoint is its server, or else its client.
-    #[inline(always)]
-    fn service(&self, is_ingress: bool) -> Service {
-        let key = self.key();
-        let port = u16::from_be_bytes(if is_ingress { key.src_port } else { key.dst_port });
-        Service { port, protocol: key.protocol, is_unknown: false }
-    }
-
-    /// Whether the first fragment of this datagram has passed.
-    #[inline(always)]
-    fn has_first_fragment(&mut self) -> bool {
-        let this = self.packet.both().0;
-        maps::fragment(&this.key, &mut this.entry) && this.entry.progress.idle(self.now) <= FRAGMENT_TIMEOUT
-    }
-
-    #[inline(always)]
-    fn find_verdict(&mut self, query: &mut Query, is_inbound: bool) -> Result<Outcome, DropReason> {
-        let found = self.packet.both().0.load(true);
-        self.has_entry = found.is_some();
-        let (this, flags) = (self.packet.this(), self.headers.flags);
-        let timeouts = &maps::conntrack_config()?.timeouts;
-        if let Some(stored) = found.filter(|_| !this.entry.is_expired(this.key.protocol, timeouts, self.now))
-        {
-            let is_ingress = this.entry.has(Connection::ACCEPTED);
-            let is_reply = is_ingress != is_inbound;
-            if !(tcp::is_syn(flags) && (is_reply || this.entry.progress.is_closing())) {
-                if this.entry.generation != self.generation {
-                    query.peer = this.key.dst;
-                    query.service = self.service(is_ingress);
-                    return Ok(if is_ingress { OUTDATED_INGRESS } else { OUTDATED_EGRESS });
-                }
-                self.advance_verdict(stored, is_reply)?;
-                self.record_fragment(true);
-                return Ok(ALLOWED);
-            }
-        }
-        if self.headers.is_error() {
-            return Ok(SINGLE);
-        }
-        if this.key.protocol != protocol::TCP || tcp::is_syn(flags) {
-            query.service = self.service(is_inbound);
-            return Ok(NEW);
-        }
-        let (own, peer) = (self.service(true).port, self.service(false).port);
-        query.service = self.service(own < FIRST_EPHEMERAL_PORT || peer >= FIRST_EPHEMERAL_PORT);
-        Ok(match (own >= FIRST_EPHEMERAL_PORT, peer >= FIRST_EPHEMERAL_PORT) {
-            (true, false) => UNSEEN_EGRESS,
-            (false, true) => UNSEEN_INGRESS,
-            _ => UNSEEN_EITHER,
-        })
-    }
-
-    /// Updates the state of an allowed connection. If the table is full it stays in the LRU map.
-    #[inline(always)]
-    fn advance_verdict(&mut self, stored: Stored, is_reply: bool) -> Result<(), DropReason> {
-        if self.headers.is_error() {
-            return Ok(());
-        }
-        let (segment, this) = (Segment { is_reply, ..self.segment() }, self.packet.both().0);
-        let (before, is_outdated) = (this.entry.progress, this.entry.generation != self.generation);
-        this.entry.progress.advance(segment, this.entry.has(Connection::PICKED_UP), self.now);
-        this.entry.generation = self.generation;
-        let is_established = this.entry.progress.state == Progress::ESTABLISHED;
-        if this.is_assured && !is_established {
-            this.demote();
-        } else if this.is_assured
-            || !is_established
-            || maps::reached_limit(maps::conntrack_config()?, &this.entry, segment.protocol != protocol::TCP)
-                .is_some()
-            || this.assure() != Added::Yes
-        {
-            stored.update(this.entry.id, before, this.entry.progress, is_outdated.then_some(self.generation));
-        }
-        Ok(())
-    }
-
-    /// Stores the entry of an allowed connection.
-    #[inline(always)]
-    fn open_verdict(
-        &mut self,
-        is_ingress: bool,
-        is_reply: bool,
-        is_picked_up: bool,
-    ) -> Result<(), DropReason> {
-        let (segment, this) = (Segment { is_reply, ..self.segment() }, self.packet.both().0);
-        let port = maps::port(this.key.ifindex)?;
-        // The agent flags the FDB entry before the port. Until then the endpoint's own packets are not seen.
-        if port.flags & Port::POLICY == 0 {
-            return Ok(());
-        }
-        if self.has_entry {
-            this.delete();
-        }
-        let mut flags = Connection::POLICY | if is_picked_up { Connection::PICKED_UP } else { 0 };
-        if is_ingress {
-            flags |=
-                Connection::ACCEPTED | if is_external(port, this.key.dst) { Connection::EXTERNAL } else { 0 };
-        }
-        this.entry.set_identity(&this.key, &self.headers.peer_mac, flags, self.now);
-        this.entry.set_id(&this.key);
-        this.entry.progress.advance(segment, is_picked_up, self.now);
-        this.entry.generation = self.generation;
-        if this.store() { Ok(()) } else { Err(DropReason::KernelRefused) }
-    }
-}
-
-/// Whether an address is outside the overlay, so that its connections count against the external clients' quota.
-#[inline(always)]
-fn is_external(port: &Port, ip: Ip16) -> bool {
-    match maps::route(port.vni(), ip) {
-        Some(route) => route.next.is_unicast() && route.pod_mask == 0,
-        None => maps::neigh(Network::of(port), ip).is_err(),
-    }
 }

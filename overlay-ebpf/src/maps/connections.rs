@@ -53,6 +53,16 @@ pub(crate) struct Slot {
 pub(crate) struct Stored(*mut Connection);
 
 impl Stored {
+    /// Writes `Progress::awaiting`, unless the entry's memory has been reused.
+    #[inline(always)]
+    pub(crate) fn set_awaiting(self, id: u32, awaiting: u8) {
+        // SAFETY: as in `update`.
+        let entry = unsafe { &mut *self.0 };
+        if entry.id == id && entry.progress.awaiting != awaiting {
+            entry.progress.awaiting = awaiting;
+        }
+    }
+
     /// Writes the fields of an original entry's state that have changed, unless its memory has been reused.
     #[inline(always)]
     pub(crate) fn update(self, id: u32, before: Progress, after: Progress, generation: Option<u32>) {

@@ -82,6 +82,15 @@ impl Packet<'_> {
         unsafe { (*self.skb()).ingress_ifindex }
     }
 
+    /// Whether a socket owns the packet. A veth keeps the owner, and forwarding removes it (`ip_rcv_core`).
+    #[inline(always)]
+    pub fn has_socket(&self) -> bool {
+        // SAFETY: as in `gso_size`.
+        let owner = unsafe { (*self.skb()).__bindgen_anon_2 };
+        // SAFETY: the union's other fields only pad the pointer.
+        !unsafe { owner.sk }.is_null()
+    }
+
     /// Whether a VLAN tag was moved from the frame into the skb (`skb_vlan_untag`).
     #[inline(always)]
     pub fn has_vlan_tag(&self) -> bool {

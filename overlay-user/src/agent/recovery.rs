@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 
 use crate::{
-    cluster::{EndpointId, EndpointRequest, SourceError, host_name},
+    cluster::{EndpointId, EndpointRequest, SourceError, host_name, policy::RECOVERED_LABEL},
     kernel::netlink::{links::Link, veth::host_ifname},
     problem::{Problem, ProblemCode},
     tables::{Ifindex, Port, event::Event, state::State},
@@ -90,6 +90,8 @@ impl Recovery {
                 network: id.network().to_owned(),
                 mac: Some(mac),
                 name: host.then(|| host_name(state.node_name())),
+                // No policy would select it by its name or labels any more.
+                labels: Vec::from_iter(port.policy.is_restricted().then(|| RECOVERED_LABEL.to_owned())),
                 ips,
                 allowed_ips,
                 host,

@@ -81,7 +81,7 @@ pub(super) enum Command {
     /// Show recent cluster events
     #[command(after_help = "Example: overlay events --last 20")]
     Events(Events),
-    /// List the service connections that this node tracks
+    /// List the connections that this node tracks for services and policies
     #[command(after_help = "Example: overlay connections --service web --state established")]
     Connections(Connections),
     /// Show drop counters by reason and network

@@ -16,7 +16,9 @@ use ipnet::IpNet;
 
 pub(super) use self::file::read_all;
 pub use self::{
-    selector::{Labels, Pod, PodSelector, Requirement, STARTING_LABEL, Selector, stack_label},
+    selector::{
+        Labels, Pod, PodSelector, RECOVERED_LABEL, Requirement, STARTING_LABEL, Selector, stack_label,
+    },
     syntax::{InvalidPolicy, PolicyText},
 };
 use super::Protocol;

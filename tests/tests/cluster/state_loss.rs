@@ -92,6 +92,35 @@ fn endpoints_are_recovered_from_the_kernel_when_no_node_has_them() {
 }
 
 #[test]
+fn an_endpoint_that_is_recovered_without_its_name_does_not_escape_its_policy() {
+    let mut fleet = fleet("nameless", ROUTED, &[(0, "db"), (0, "web"), (1, "app"), (1, "proxy")]);
+    ok(&fleet.lab.hosts[1], "policy add db --network blue --for endpoint:db --allow-from endpoint:app");
+    let reaches_db =
+        |fleet: &Fleet| container(&fleet.lab, "proxy").netns.ping(container(&fleet.lab, "db").ips[0]);
+    until("the proxy is denied", TIMEOUT, || !reaches_db(&fleet));
+    wait_reaches(&fleet, "app", "db");
+    let id = endpoint(&fleet.lab.hosts[0], "db")["id"].as_str().expect("an ID").to_owned();
+    for host in fleet.all() {
+        fleet.lab.hosts[host].stop_agent().expect("stopped");
+    }
+    lose_state(&fleet, 0);
+    for host in fleet.all() {
+        fleet.lab.hosts[host].start_agent().expect("started");
+    }
+    until("status names the endpoint", TIMEOUT, || {
+        let mut problems = fleet.status(0).problems.into_iter();
+        problems.any(|problem| problem.code == "endpoint_isolated" && problem.message.contains(&id))
+    });
+    wait_reaches(&fleet, "proxy", "web");
+    assert!(!reaches_db(&fleet));
+
+    ok(&fleet.lab.hosts[0], &format!("endpoint delete {id}"));
+    fleet.lab.bind(container(&fleet.lab, "db")).expect("attached again");
+    wait_reaches(&fleet, "app", "db");
+    wait_healthy(&fleet);
+}
+
+#[test]
 fn a_container_gets_its_old_address_right_after_a_reboot() {
     let mut fleet = fleet("reboot", &format!("{ROUTED} --host"), &[(0, "a"), (1, "b")]);
     let own = host_address(&fleet, 1);

@@ -11,7 +11,7 @@ use overlay_common::{
     policy::{Lists, PeerKey, Rule, RuleKey},
     tcp::{ACK, FIN, RST, SYN},
 };
-use overlay_lab::Family;
+use overlay_lab::{Family, Random};
 use overlay_tests::{
     fixture::{DEVICE, DUAL, EndpointAddrs, OWN, REMOTE, VNI, VTEP, port},
     frames::{eth, fragment_offset, not_ip, udp, v4, v4_with, v6, vxlan},
@@ -39,7 +39,12 @@ struct Guarded {
 
 impl Guarded {
     fn new(ingress: Option<&[Rule]>, egress: Option<&[Rule]>) -> Self {
-        let mut this = Self { kernel: Kernel::fixture(), lists: 0 };
+        Self::on(Kernel::empty(), ingress, egress)
+    }
+
+    fn on(mut kernel: Kernel, ingress: Option<&[Rule]>, egress: Option<&[Rule]>) -> Self {
+        kernel.fill();
+        let mut this = Self { kernel, lists: 0 };
         for ip in [IpAddr::from(REMOTE.v4), REMOTE.v6.into()] {
             let (prefix, key) = PeerKey::of_prefix(FRIENDS, ip, if ip.is_ipv4() { 32 } else { 128 });
             this.kernel.peers.insert(&Key::new(prefix, key), 1, 0).expect("PEERS");
@@ -271,4 +276,31 @@ fn a_closed_endpoint_still_resolves_its_neighbours() {
     assert!(guarded.passes(&eth(OWN.mac, REMOTE.mac, 0x0806, &reply.concat())));
     let outcome = guarded.kernel.run(Hook::FromNetkit, &Flow::new(Family::V4, OWN, REMOTE, 80).udp());
     assert_eq!(outcome.verdict, Verdict::Drop, "netkit's fast path checks too");
+}
+
+#[test]
+fn the_fast_path_and_the_slow_path_agree() {
+    let rules = [allow(protocol::TCP, 80), allow(protocol::UDP, 80), allow(protocol::TCP, CLIENT_PORT)];
+    let mut both =
+        [Kernel::empty(), Kernel::without_fast_path()].map(|kernel| Guarded::on(kernel, Some(&rules), None));
+    let (mut random, mut counts) = (Random::new(1), [0; 2]);
+    let mut pick = |count: usize| random.below(count as u64) as usize;
+    for step in 0..4000 {
+        if step % 200 == 199 {
+            let (ingress, egress) = (&rules[pick(3)..], &rules[..pick(4)]);
+            for guarded in &mut both {
+                guarded.set(Some(ingress), Some(egress));
+            }
+        }
+        let (peer, port) = ([REMOTE, REMOTE, DUAL][pick(3)], [80, 81, CLIENT_PORT][pick(3)]);
+        let (client, server) = [(peer, OWN), (OWN, peer)][pick(2)];
+        let flow = Flow::new(Family::ALL[pick(2)], client, server, port);
+        let flow = [flow, flow.back()][pick(2)];
+        let flags = [SYN, SYN | ACK, ACK, ACK, FIN | ACK, RST].get(pick(8)).copied();
+        let frame = flags.map_or_else(|| flow.udp(), |flags| flow.tcp(flags));
+        let [fast, slow] = both.each_ref().map(|guarded| (guarded.passes(&frame), guarded.entries()[0]));
+        assert_eq!(fast, slow, "step {step}: {frame:02x?}");
+        counts[usize::from(fast.0)] += 1;
+    }
+    assert!(counts.iter().all(|count| *count > 500), "denied and allowed: {counts:?}");
 }

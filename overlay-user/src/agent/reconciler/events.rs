@@ -4,7 +4,11 @@ use super::Reconciler;
 use crate::{
     cluster::EndpointId,
     kernel::datapath::{Datapath, DatapathError},
-    tables::{Tables, event::Event, state::State},
+    tables::{
+        Tables,
+        event::Event,
+        state::{State, Touched},
+    },
 };
 
 /// The programs that are still attached to the device of a closed port.
@@ -14,8 +18,7 @@ pub(in crate::agent) struct ClosedPort(Tables);
 impl<D: Datapath> Reconciler<D> {
     /// Applies an event to the state and the datapath.
     pub(in crate::agent) fn apply(&mut self, state: &mut State, event: Event) -> Result<(), DatapathError> {
-        // Staged tables are always written in full.
-        let touched = state.touched(&event).filter(|_| !self.datapath.is_staged());
+        let touched = self.touched(state, &event);
         let before = touched.as_ref().and_then(|touched| state.partial_tables(touched));
         state.apply(event);
         let after = touched.as_ref().and_then(|touched| state.partial_tables(touched));
@@ -25,12 +28,18 @@ impl<D: Datapath> Reconciler<D> {
         }
     }
 
+    /// What must be written for an event; `None` for all tables, as when they are staged.
+    fn touched(&self, state: &State, event: &Event) -> Option<Touched> {
+        let touched = state.touched(event).filter(|_| !self.datapath.is_staged())?;
+        Some(if self.error.is_some() { touched.with_whole_sets() } else { touched })
+    }
+
     /// Removes an endpoint's port from the maps but leaves its programs attached, so they drop all traffic until the
     /// device is deleted. Detaching from a live device would make the kernel wait for an RCU grace period under the
     /// RTNL lock (`tcx_entry_sync`, 10 ms).
     pub(in crate::agent) fn close_port(&mut self, state: &mut State, id: &EndpointId) -> ClosedPort {
         let event = Event::PortDown { id: id.clone() };
-        let touched = state.touched(&event).filter(|_| !self.datapath.is_staged());
+        let touched = self.touched(state, &event);
         let part = |state: &State| {
             touched.as_ref().and_then(|touched| state.partial_tables(touched)).unwrap_or_default()
         };

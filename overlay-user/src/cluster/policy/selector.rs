@@ -41,7 +41,8 @@ pub enum Selector {
     Network(String),
     /// The pods that match.
     Pods(PodSelector),
-    /// The endpoints whose container is not known yet: those with `STARTING_LABEL`, or in a pod network without a pod.
+    /// The endpoints whose container is not known yet: those with `STARTING_LABEL` or `RECOVERED_LABEL`, or in a pod
+    /// network without a pod.
     Unidentified,
 }
 
@@ -71,6 +72,9 @@ pub enum Requirement {
 
 /// The label of an endpoint of Docker until its container and the policy of its service are known.
 pub const STARTING_LABEL: &str = "overlay.starting";
+
+/// The label of an endpoint that had a policy, and was rebuilt from its port without its name and labels.
+pub const RECOVERED_LABEL: &str = "overlay.recovered";
 
 /// The endpoint label that the tasks of a Swarm stack have.
 pub fn stack_label(stack: &str) -> String {
@@ -118,7 +122,9 @@ impl Selector {
             Self::Unidentified if cluster.pod_cidrs.contains_key(endpoint.network.as_str()) => {
                 cluster.pod_of(endpoint).is_none()
             }
-            Self::Unidentified => endpoint.labels.iter().any(|label| label == STARTING_LABEL),
+            Self::Unidentified => {
+                endpoint.labels.iter().any(|label| label == STARTING_LABEL || label == RECOVERED_LABEL)
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni, map::MAX_UPLINKS};
 
-use super::{HostSide, Naming, State, policy::Scope};
+use super::{HostSide, Naming, State, policy::Part};
 use crate::{
     cluster::{Cluster, Endpoint, EndpointId, Network, Node, NodeKind, Service, ServiceId, vip_mac},
     tables::{
@@ -47,7 +47,7 @@ impl State {
         self.add_ingress_routes(&mut tables, cluster);
         self.add_xdp_ports(&mut tables, underlay);
         self.add_listeners(&mut tables, cluster, underlay, |_| true);
-        self.add_policies(&mut tables, cluster, &Scope::Everything);
+        self.add_policies(&mut tables, cluster, &Part::EVERYTHING);
         Some(tables)
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arcstr::ArcStr;
 
-use super::{State, pod_cidrs::sharing_services, policy::Scope};
+use super::{State, pod_cidrs::sharing_services, policy::Part};
 use crate::{
     cluster::{Cluster, Endpoint, EndpointChanges, EndpointId, ServiceChanges, ServiceId},
     tables::{
@@ -26,13 +26,20 @@ pub struct Touched {
     services: BTreeSet<ServiceId>,
     /// Networks whose ports or members may change.
     networks: BTreeSet<ArcStr>,
-    policy: Scope,
+    policy: Part,
 }
 
 impl Touched {
     /// Some local endpoints, and a part of the policy tables.
-    pub(super) fn policy(ids: BTreeSet<EndpointId>, policy: Scope) -> Self {
+    pub(super) fn policy(ids: BTreeSet<EndpointId>, policy: Part) -> Self {
         Self { ids, policy, ..Self::default() }
+    }
+
+    /// Also includes the whole of each address set that a port may get, for when the installed ones may be incomplete.
+    #[must_use]
+    pub fn with_whole_sets(mut self) -> Self {
+        self.policy.forget_sets();
+        self
     }
 }
 
@@ -41,7 +48,7 @@ impl State {
     pub fn touched(&self, event: &Event) -> Option<Touched> {
         let touched = |ids: BTreeSet<EndpointId>| {
             let networks = ids.iter().map(|id| id.network().into()).collect();
-            Touched { policy: self.policy_scope(&ids, true), ids, networks, ..Touched::default() }
+            Touched { policy: self.policy_part(&ids, true), ids, networks, ..Touched::default() }
         };
         let is_host = |id| self.ports.get(id).is_some_and(|side| side.peer.is_host());
         match event {
@@ -81,7 +88,7 @@ impl State {
         });
         let ids = changes.keys().cloned().collect();
         Touched {
-            policy: self.policy_scope(&ids, false),
+            policy: self.policy_part(&ids, false),
             ids,
             networks: changed.chain(with_allowed_ips).collect(),
             members: routed.chain(own.iter().cloned()).collect(),

@@ -19,21 +19,40 @@ use crate::{
         Cluster, EndpointId,
         policy::{Direction, PodChanges, PolicyChanges},
     },
-    tables::{FdbTarget, Ifindex, Tables, policy::PortPolicy},
+    tables::{
+        FdbTarget, Ifindex, Tables,
+        policy::{PolicyId, PortPolicy},
+    },
 };
+
+/// Which members of an address set are computed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Scope {
+    #[default]
+    Nothing,
+    Endpoints(BTreeSet<EndpointId>),
+    Pods(BTreeSet<IpAddr>),
+    Everything,
+}
 
 /// Which part of the policy tables is computed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Scope {
-    /// None of it.
-    #[default]
-    Nothing,
-    /// The memberships of these endpoints, none of which is local.
-    Endpoints(BTreeSet<EndpointId>),
-    /// The memberships of these addresses, none of which is a local pod's.
-    Pods(BTreeSet<IpAddr>),
+pub(super) struct Part {
+    /// The members that may change.
+    members: Scope,
+    /// If the lists of local ports may change: the sets that they used before. Any other set is computed whole.
+    known_sets: Option<BTreeSet<PolicyId>>,
+}
+
+impl Part {
     /// All lists and sets.
-    Everything,
+    pub(super) const EVERYTHING: Self =
+        Self { members: Scope::Everything, known_sets: Some(BTreeSet::new()) };
+
+    /// Computes all sets whole if the lists may change.
+    pub(super) fn forget_sets(&mut self) {
+        self.known_sets.iter_mut().for_each(BTreeSet::clear);
+    }
 }
 
 impl State {
@@ -54,18 +73,20 @@ impl State {
         (compiler, ports)
     }
 
-    /// Adds the entries of a scope, and gives the ports in the tables their lists.
-    pub(super) fn add_policies(&self, tables: &mut Tables, cluster: &Cluster, scope: &Scope) {
-        if cluster.policies.is_empty() || *scope == Scope::Nothing {
+    /// Adds the entries of a part, and gives the ports in the tables their lists.
+    pub(super) fn add_policies(&self, tables: &mut Tables, cluster: &Cluster, part: &Part) {
+        if cluster.policies.is_empty() || *part == Part::default() {
             return;
         }
         let (compiler, ports) = self.compile(cluster);
         let mut peers = Vec::new();
         for (id, set) in &compiler.sets {
+            let is_new = part.known_sets.as_ref().is_some_and(|known| !known.contains(id));
+            let scope = if is_new { &Scope::Everything } else { &part.members };
             self.add_members(cluster, set, scope, |prefix, is_member| peers.push(((*id, prefix), is_member)));
         }
         tables.peers = peers.into_iter().collect();
-        if *scope != Scope::Everything {
+        if part.known_sets.is_none() {
             return;
         }
         tables.rules = compiler.lists;
@@ -81,38 +102,38 @@ impl State {
         }
     }
 
-    /// The policy entries that a change of these endpoints or their ports affects.
-    pub(super) fn policy_scope(&self, ids: &BTreeSet<EndpointId>, is_local: bool) -> Scope {
-        if !self.has_policies() {
-            Scope::Nothing
-        } else if is_local || ids.iter().any(|id| self.ports.contains_key(id)) {
-            Scope::Everything
-        } else {
-            Scope::Endpoints(ids.clone())
-        }
+    /// The part with these members, and with the lists of the local ports if `has_lists`.
+    fn part(&self, members: Scope, has_lists: bool) -> Part {
+        let sets = |cluster| self.compile(cluster).0.sets.into_keys().collect();
+        Part { members, known_sets: has_lists.then(|| self.cluster().map(sets).unwrap_or_default()) }
     }
 
-    /// What a change of pods affects; `None` if the lists of any port may change.
+    /// The policy entries that a change of these endpoints or their ports affects.
+    pub(super) fn policy_part(&self, ids: &BTreeSet<EndpointId>, is_local: bool) -> Part {
+        if !self.has_policies() {
+            return Part::default();
+        }
+        self.part(Scope::Endpoints(ids.clone()), is_local || ids.iter().any(|id| self.ports.contains_key(id)))
+    }
+
+    /// What a change of pods affects.
     pub(super) fn touched_by_pods(&self, changes: &PodChanges) -> Option<Touched> {
         let cluster = self.cluster()?;
-        if self.named_ports.may_change(&cluster.pods, changes) {
-            return None;
-        }
-        let has_changed = |id: &&EndpointId| {
-            cluster
-                .endpoints
-                .get(*id)
-                .is_some_and(|endpoint| endpoint.ips.iter().any(|ip| changes.contains_key(ip)))
+        // The egress rules of any port may name a port of these pods.
+        let has_new_ports = self.named_ports.may_change(&cluster.pods, changes);
+        let may_change = |id: &&EndpointId| {
+            let endpoint = cluster.endpoints.get(*id);
+            has_new_ports
+                || endpoint.is_some_and(|endpoint| endpoint.ips.iter().any(|ip| changes.contains_key(ip)))
         };
-        let local: BTreeSet<_> = self.ports.keys().filter(has_changed).cloned().collect();
-        let scope =
-            if local.is_empty() { Scope::Pods(changes.keys().copied().collect()) } else { Scope::Everything };
-        Some(Touched::policy(local, scope))
+        let local: BTreeSet<_> = self.ports.keys().filter(may_change).cloned().collect();
+        let part = self.part(Scope::Pods(changes.keys().copied().collect()), !local.is_empty());
+        Some(Touched::policy(local, part))
     }
 
     /// What a change of policies affects: every local port.
     pub(super) fn touched_by_policies(&self) -> Touched {
-        Touched::policy(self.ports.keys().cloned().collect(), Scope::Everything)
+        Touched::policy(self.ports.keys().cloned().collect(), self.part(Scope::Nothing, true))
     }
 
     pub(super) fn apply_pod_changes(&mut self, changes: PodChanges) {

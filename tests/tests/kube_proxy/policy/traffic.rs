@@ -1,5 +1,8 @@
 //! What policies allow on each path.
 
+use std::net::{Ipv4Addr, UdpSocket};
+
+use anyhow::Context as _;
 use overlay_lab::kubernetes::{Endpoint, Service, addresses};
 
 use super::*;
@@ -60,6 +63,7 @@ fn rules_apply_to_pods_services_and_nodes() -> Result<()> {
     cluster.apply(&Service::new("web", addresses::cluster_ip(1), 8080, endpoints).with_node_port(NODE_PORT));
     cluster.sync()?;
     ingress(&cluster)?;
+    own_node_at_another_address(&cluster)?;
     ports(&cluster)?;
     external_clients(&cluster)?;
     egress(&cluster)?;
@@ -91,6 +95,9 @@ fn ingress(cluster: &Cluster) -> Result<()> {
             (own, vip, Service::PORT, ALLOWED),
             // A pod does not pass for its node.
             (near, addresses::node(0), NODE_PORT, is_open),
+            // Nor does it when the node masquerades it.
+            (near, addresses::in_pod_cidr(0, 2), NODE_PORT, is_open),
+            (near, addresses::node(1), NODE_PORT, is_open),
             (own, addresses::node(0), NODE_PORT, ALLOWED),
             (far, addresses::node(1), NODE_PORT, ALLOWED),
             (cluster.node(0), web, 8081, ALLOWED),
@@ -102,6 +109,19 @@ fn ingress(cluster: &Cluster) -> Result<()> {
     let from = json!([{ "podSelector": selector("far") }]);
     restrict_web(cluster, json!({ "from": from, "ports": tcp_and_udp(json!({ "port": 8080 })) }));
     converge("one pod, the hairpin and the pod's node get in", &probes(false))
+}
+
+fn own_node_at_another_address(cluster: &Cluster) -> Result<()> {
+    let (node, web, address) = (cluster.node(0), cluster.pod("web"), Ipv4Addr::new(192, 0, 2, 7));
+    node.ip(&format!("address add {address}/32 dev lo"))?;
+    let client = node.enter(|| UdpSocket::bind((address, 0)))??;
+    let server = web.netns.enter(|| UdpSocket::bind((web.ips.v4, 0)))??;
+    for (from, to) in [(&client, &server), (&server, &client)] {
+        to.set_read_timeout(Some(scaled(Duration::from_secs(2))))?;
+        from.send_to(b"x", to.local_addr()?)?;
+        to.recv(&mut [0]).context("the pod's own node is denied")?;
+    }
+    Ok(())
 }
 
 fn ports(cluster: &Cluster) -> Result<()> {

@@ -7,7 +7,7 @@ use super::Machine;
 use crate::{
     cluster::{
         EndpointId, MAX_LABELS, check_name,
-        policy::{STARTING_LABEL, stack_label},
+        policy::{RECOVERED_LABEL, STARTING_LABEL, stack_label},
     },
     gossip::membership::{
         error::MembershipError,
@@ -32,7 +32,11 @@ impl Machine {
         let awaits_policy = self.awaits_policy(id, service.as_deref());
         self.update_endpoint(id, |record| {
             (record.name, record.service) = (Some(name), service);
-            record.labels.retain(|label| awaits_policy || label != STARTING_LABEL);
+            let count = record.labels.len();
+            record.labels.retain(|label| label != STARTING_LABEL && label != RECOVERED_LABEL);
+            if awaits_policy && record.labels.len() < count {
+                record.labels.insert(0, STARTING_LABEL.to_owned());
+            }
             if let Some(stack) = stack {
                 add_label(record, stack_label(stack));
             }

@@ -4,7 +4,7 @@ use super::{blue, deliver, machine, node, request, restart_h1_empty, sync};
 use crate::{
     cluster::{
         EndpointId, EndpointRequest,
-        policy::{Peer, Policy, PolicyText, STARTING_LABEL, Selector},
+        policy::{Peer, Policy, PolicyText, RECOVERED_LABEL, STARTING_LABEL, Selector},
     },
     gossip::membership::{
         error::MembershipError,
@@ -146,6 +146,16 @@ fn a_task_is_isolated_until_the_policy_of_its_service_arrives() {
     assert_eq!(worker.view().cluster.endpoints[&task].labels, ["stack.shop"]);
     worker.reset_endpoint(&task).expect("reset");
     assert!(is_isolated(&worker, &task) && worker.view().cluster.endpoints[&task].service.is_none());
+}
+
+#[test]
+fn a_recovered_container_is_isolated_until_docker_names_it() {
+    let (mut one, _) = two(Definition { policy: true, ..blue() });
+    let recovered = EndpointRequest { labels: vec![RECOVERED_LABEL.into()], ..request(&["10.1.0.2"]) };
+    let id = one.add_endpoint(recovered).expect("added");
+    assert!(is_isolated(&one, &id));
+    one.name_endpoint(&id, "shell".into(), None, None).expect("named");
+    assert!(!is_isolated(&one, &id));
 }
 
 #[test]

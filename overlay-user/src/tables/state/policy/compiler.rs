@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use arcstr::ArcStr;
 use overlay_common::{header::protocol, policy::Rule};
 
-use super::sets::{Members, Set};
+use super::sets::Set;
 use crate::{
     cluster::{
         Cluster, Endpoint, Protocol,
@@ -129,21 +129,14 @@ impl<'c> Compiler<'c> {
 
     /// The rules of the enforced policies. What they allow goes on to those of all policies, whose denials only count.
     fn list(&mut self, subject: Subject<'c>, policies: &[(&'c str, &'c Policy)]) -> Vec<Rule> {
-        let mut list = Vec::new();
-        if subject.direction == Direction::Ingress {
-            // Health checks come from there.
-            let peers = self.set(Set { network: subject.network, members: Members::OwnNode, port: None });
-            list.push(Rule { peers, ..everything(Rule::ALLOW, 0) });
-        }
         let enforced: Vec<_> = policies.iter().copied().filter(|(_, policy)| !policy.audit).collect();
         let mut rules = self.rules(subject, &enforced, Rule::DENY);
         if enforced.len() < policies.len() {
-            let then = u16::try_from(list.len() + rules.len()).unwrap_or(u16::MAX);
+            let then = u16::try_from(rules.len()).unwrap_or(u16::MAX);
             rules.iter_mut().filter(|rule| rule.action == Rule::ALLOW).for_each(|rule| rule.then = then);
             rules.extend(self.rules(subject, policies, Rule::AUDIT));
         }
-        list.extend(rules);
-        list
+        rules
     }
 
     /// The denies, the allows and the default of some policies.
@@ -175,7 +168,7 @@ impl<'c> Compiler<'c> {
 
     /// Adds a copy of `base` for each port range of a rule.
     fn expand(&mut self, subject: Subject<'c>, rule: &'c policy::Rule, base: Rule, to: &mut Vec<Rule>) {
-        let set = Set { network: subject.network, members: Members::Of(&rule.peer), port: None };
+        let set = Set { network: subject.network, peer: &rule.peer, port: None };
         let mut add = |this: &mut Self, set: Set<'c>, protocol, ports| {
             let is_any = rule.peer == Peer::Any && set.port.is_none();
             to.push(Rule { peers: if is_any { 0 } else { this.set(set) }, protocol, ports, ..base });

@@ -4,7 +4,10 @@ use overlay_common::policy::MAX_LIST_RULES;
 
 use super::State;
 use crate::{
-    cluster::{ServiceId, policy::Selector},
+    cluster::{
+        EndpointId, ServiceId,
+        policy::{Policy, RECOVERED_LABEL, Selector},
+    },
     problem::{Problem, ProblemCode},
     util::words::{list, quoted},
 };
@@ -25,10 +28,28 @@ impl State {
         })
     }
 
+    /// Reports the local endpoints that are isolated because they have lost their names and labels.
+    pub(in crate::tables::state) fn unidentified_endpoints(&self) -> Option<Problem> {
+        let cluster = self.cluster().filter(|_| self.has_policies())?;
+        let is_isolated = |id: &&EndpointId| {
+            cluster.endpoints.get(*id).is_some_and(|endpoint| {
+                let isolates = |policy: &Policy| {
+                    policy.network == endpoint.network && policy.subjects == Selector::Unidentified
+                };
+                endpoint.labels.iter().any(|label| label == RECOVERED_LABEL)
+                    && cluster.policies.values().any(isolates)
+            })
+        };
+        let ids: Vec<_> = self.ports.keys().filter(is_isolated).collect();
+        let message =
+            || format!("these endpoints lost their names and labels, and are isolated: {}", list(&ids));
+        (!ids.is_empty()).then(|| Problem::new(ProblemCode::EndpointIsolated, message()))
+    }
+
     /// A note for each policy with names that match no endpoint.
     pub fn policy_notes(&self) -> Vec<Problem> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
-        let note = |(name, policy): (&String, &crate::cluster::policy::Policy)| {
+        let note = |(name, policy): (&String, &Policy)| {
             // The labels of a Swarm service apply in each of its networks, and a peer need only be in one.
             let service = name.parse::<ServiceId>().ok();
             let has_service = |network: &&str| {

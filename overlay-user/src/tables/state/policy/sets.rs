@@ -19,16 +19,9 @@ use crate::cluster::{
 pub(super) struct Set<'c> {
     /// The network from which the members are seen.
     pub(super) network: &'c str,
-    pub(super) members: Members<'c>,
+    pub(super) peer: &'c Peer,
     /// If set, only the pods that have this named port are members.
     pub(super) port: Option<(&'c ArcStr, Protocol, u16)>,
-}
-
-#[derive(Clone, Copy, Debug, Hash)]
-pub(super) enum Members<'c> {
-    /// This node's addresses.
-    OwnNode,
-    Of(&'c Peer),
 }
 
 impl State {
@@ -40,7 +33,7 @@ impl State {
         scope: &Scope,
         mut add: impl FnMut(IpNet, bool),
     ) {
-        if set.port.is_some() || matches!(set.members, Members::Of(Peer::Endpoints(Selector::Pods(_)))) {
+        if set.port.is_some() || matches!(set.peer, Peer::Endpoints(Selector::Pods(_))) {
             let visit = |(ip, pod): (&IpAddr, &Arc<Pod>)| {
                 if set.has_pod(*ip, pod) {
                     add((*ip).into(), true);
@@ -57,13 +50,12 @@ impl State {
         }
         let networks: Vec<&str> = self.routed(set.network).chain([set.network]).collect();
         if *scope == Scope::Everything {
-            self.add_fixed_members(cluster, set, &networks, &mut add);
+            set.add_fixed_members(cluster, &networks, &mut add);
         }
-        let is_member = |endpoint: &Endpoint| match set.members {
-            Members::OwnNode => endpoint.node == self.node_name && self.is_host_endpoint(endpoint),
-            Members::Of(Peer::Nodes) => endpoint.is_host(),
-            Members::Of(Peer::Endpoints(selector)) => selector.selects(cluster, endpoint),
-            Members::Of(Peer::Any | Peer::Block { .. } | Peer::Outside) => false,
+        let is_member = |endpoint: &Endpoint| match set.peer {
+            Peer::Nodes => endpoint.is_host(),
+            Peer::Endpoints(selector) => selector.selects(cluster, endpoint),
+            Peer::Any | Peer::Block { .. } | Peer::Outside => false,
         };
         let visit = |endpoint: &Endpoint| {
             if is_member(endpoint) {
@@ -84,52 +76,6 @@ impl State {
             Scope::Nothing | Scope::Pods(_) => {}
         }
     }
-
-    /// Whether a local endpoint is this host's. A container could have the same name.
-    fn is_host_endpoint(&self, endpoint: &Endpoint) -> bool {
-        self.ports.get(&endpoint.id()).is_some_and(|side| side.peer.is_host())
-    }
-
-    /// Adds the prefixes that depend on no endpoint. A later one overrides an equal earlier one.
-    fn add_fixed_members(
-        &self,
-        cluster: &Cluster,
-        set: &Set<'_>,
-        networks: &[&str],
-        add: &mut impl FnMut(IpNet, bool),
-    ) {
-        let vteps = cluster.nodes.values().flat_map(|node| node.vteps.iter());
-        match set.members {
-            Members::OwnNode => {
-                self.underlay()
-                    .iter()
-                    .flat_map(|underlay| underlay.vteps.iter())
-                    .for_each(|ip| add(ip.into(), true));
-            }
-            Members::Of(Peer::Nodes) => vteps.for_each(|ip| add(ip.into(), true)),
-            Members::Of(Peer::Block { cidr, except }) => {
-                add(cidr.trunc(), true);
-                for prefix in except {
-                    add(prefix.trunc(), false);
-                }
-            }
-            Members::Of(Peer::Outside) => {
-                for all in [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()] {
-                    add(IpNet::new_assert(all, 0), true);
-                }
-                let subnets = networks.iter().filter_map(|name| cluster.networks.get(*name));
-                let pods = cluster.pod_cidrs.get(set.network).into_iter().flat_map(PodCidrs::others);
-                let inside = subnets
-                    .flat_map(|network| network.subnets.iter().copied())
-                    .chain(pods.map(|(cidr, ..)| cidr));
-                inside
-                    .chain(vteps.map(IpNet::from))
-                    .chain(on_link())
-                    .for_each(|prefix| add(prefix.trunc(), false));
-            }
-            Members::Of(Peer::Any | Peer::Endpoints(_)) => {}
-        }
-    }
 }
 
 /// The link-local, multicast and broadcast addresses, which reach the network's own endpoints.
@@ -143,18 +89,47 @@ fn on_link() -> [IpNet; 4] {
 }
 
 impl Set<'_> {
+    /// Adds the prefixes that depend on no endpoint. A later one overrides an equal earlier one.
+    fn add_fixed_members(&self, cluster: &Cluster, networks: &[&str], add: &mut impl FnMut(IpNet, bool)) {
+        let vteps = cluster.nodes.values().flat_map(|node| node.vteps.iter());
+        match self.peer {
+            Peer::Nodes => vteps.for_each(|ip| add(ip.into(), true)),
+            Peer::Block { cidr, except } => {
+                add(cidr.trunc(), true);
+                for prefix in except {
+                    add(prefix.trunc(), false);
+                }
+            }
+            Peer::Outside => {
+                for all in [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()] {
+                    add(IpNet::new_assert(all, 0), true);
+                }
+                let subnets = networks.iter().filter_map(|name| cluster.networks.get(*name));
+                let pods = cluster.pod_cidrs.get(self.network).into_iter().flat_map(PodCidrs::others);
+                let inside = subnets
+                    .flat_map(|network| network.subnets.iter().copied())
+                    .chain(pods.map(|(cidr, ..)| cidr));
+                inside
+                    .chain(vteps.map(IpNet::from))
+                    .chain(on_link())
+                    .for_each(|prefix| add(prefix.trunc(), false));
+            }
+            Peer::Any | Peer::Endpoints(_) => {}
+        }
+    }
+
     fn has_pod(&self, ip: IpAddr, pod: &Pod) -> bool {
         let has_port = |(name, protocol, number): (&ArcStr, Protocol, u16)| {
             pod.ports.iter().any(|port| (&port.0, port.1, port.2) == (name, protocol, number))
         };
         self.port.is_none_or(has_port)
-            && match self.members {
-                Members::Of(Peer::Any) => true,
-                Members::Of(Peer::Endpoints(Selector::Pods(selector))) => selector.selects(pod),
-                Members::Of(Peer::Block { cidr, except }) => {
+            && match self.peer {
+                Peer::Any => true,
+                Peer::Endpoints(Selector::Pods(selector)) => selector.selects(pod),
+                Peer::Block { cidr, except } => {
                     cidr.contains(&ip) && !except.iter().any(|prefix| prefix.contains(&ip))
                 }
-                Members::OwnNode | Members::Of(Peer::Endpoints(_) | Peer::Nodes | Peer::Outside) => false,
+                Peer::Endpoints(_) | Peer::Nodes | Peer::Outside => false,
             }
     }
 }

@@ -96,7 +96,6 @@ fn denies_come_before_allows_and_an_audit_opens_nothing() {
             expected,
             "{policies:?}"
         );
-        assert_eq!(action(&tables, Direction::Ingress, "10.88.0.1", 22), A, "its own node: {policies:?}");
     }
 }
 
@@ -177,6 +176,19 @@ fn a_named_port_is_resolved_at_each_destination() {
     );
 }
 
+#[test]
+fn a_local_pods_label_leaves_the_members_of_its_other_sets_alone() {
+    let mut state = state(&[]);
+    let ip = |number| IpAddr::from([10, 1, 0, number]);
+    state.apply(Event::Pods((1..200).map(|number| (ip(number), Some(pod(0, 80)))).collect()));
+    let policies =
+        [(0, 0), (1, 0)].map(|(subjects, peers)| (subjects.to_string(), Some(pod_policy(subjects, peers))));
+    state.apply(Event::Policies(policies.into()));
+    let touched = state.touched(&Event::Pods([(ip(1), Some(pod(1, 80)))].into())).expect("only some");
+    let count = |touched: &Touched| state.partial_tables(touched).expect("a part").peers.len();
+    assert_eq!([count(&touched), count(&touched.with_whole_sets())], [2, 2 * 199]);
+}
+
 #[derive(Clone, Debug)]
 enum Change {
     Pod(u8, Option<(u8, u16)>),
@@ -196,7 +208,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(50), cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(50), cases: 256, ..ProptestConfig::default() })]
 
     #[test]
     fn partial_updates_give_the_tables_of_a_full_computation(changes in proptest::collection::vec(change(), 1..30)) {
