@@ -45,8 +45,8 @@ const NETNS_FULL: [&str; 7] = [
 const DOCKER: [&str; 2] = ["encrypted::", "ipvs::"];
 /// The encryption modules that run on the newest kernel. The others run on 6.12 at the same time.
 const ENCRYPTION_ON_NEWEST: [&str; 1] = ["joined::"];
-/// Kernel modules that the encryption tests need: WireGuard and NAT.
-const ENCRYPTION_MODULES: [&str; 3] = ["wireguard", "nft_chain_nat", "nft_masq"];
+/// Kernel modules that the encryption tests need: WireGuard, NAT and SCTP.
+const ENCRYPTION_MODULES: [&str; 4] = ["wireguard", "nft_chain_nat", "nft_masq", "sctp"];
 /// The hosts tests that run in a VM, and their kernel modules.
 const LAYERED: [&str; 1] = ["differential::bonds_and_vlans"];
 const LAYERED_MODULES: [&str; 9] = [

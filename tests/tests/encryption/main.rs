@@ -9,6 +9,7 @@ mod lab;
 mod marked;
 mod nat;
 mod plaintext;
+mod policy;
 mod secrets;
 mod wire;
 mod xdp;
@@ -24,4 +25,5 @@ fn two_hosts_share_an_encrypted_network_and_a_plain_one() {
     secrets::private_key_is_not_exposed(&lab);
     faults::survives_crashes_and_device_deletion(&mut lab);
     xdp::decapsulates_only_the_unencrypted_network(&mut lab);
+    policy::holds_with_wireguard_xdp_and_sctp(&mut lab);
 }
