@@ -14,6 +14,7 @@ mod headers;
 mod hosts;
 mod ours;
 mod pair;
+mod policy;
 mod programs;
 mod redirect;
 mod routed;
@@ -30,7 +31,7 @@ pub(crate) use self::{
 };
 
 /// The names of all modes, in the order of the report.
-pub(crate) const ALL: [&str; 21] = [
+pub(crate) const ALL: [&str; 23] = [
     "hosts",
     "routed",
     "redirect",
@@ -47,6 +48,8 @@ pub(crate) const ALL: [&str; 21] = [
     "xdp",
     "hosts-xdp",
     "netkit",
+    "policy",
+    "policy-10k",
     "docker0",
     "egress",
     "wireguard",
@@ -54,7 +57,8 @@ pub(crate) const ALL: [&str; 21] = [
     "secret",
 ];
 /// Modes that run only on request. The last three encrypt.
-pub(crate) const OPT_IN: [&str; 7] = ["direct", "xdp", "hosts-xdp", "netkit", "wireguard", "esp", "secret"];
+pub(crate) const OPT_IN: [&str; 9] =
+    ["direct", "xdp", "hosts-xdp", "netkit", "policy", "policy-10k", "wireguard", "esp", "secret"];
 /// The modes that share the Docker engines.
 pub(crate) const IN_DOCKER: [&str; 2] = ["docker", "swarm"];
 
@@ -116,6 +120,8 @@ pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mo
         "xdp" => Box::new(ours::Ours::start("xdp")?),
         "hosts-xdp" => Box::new(ours::Ours::start("hosts-xdp")?),
         "netkit" => Box::new(ours::Ours::start("netkit")?),
+        "policy" => Box::new(ours::Ours::start("policy")?),
+        "policy-10k" => Box::new(ours::Ours::start("policy-10k")?),
         "secret" => Box::new(ours::Ours::start("secret")?),
         "wireguard" => Box::new(encrypted::wireguard()?),
         "esp" => Box::new(encrypted::esp()?),

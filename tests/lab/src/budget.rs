@@ -56,6 +56,8 @@ pub struct Line {
     pub measured: String,
     /// The budgeted count, or `none`.
     pub budget: String,
+    /// By how much the count exceeds the budget, in percent.
+    pub growth: Option<f64>,
     /// The result of the comparison.
     pub verdict: Verdict,
 }
@@ -191,19 +193,23 @@ fn line(what: String, measured: Option<&u32>, budget: Option<&u32>, tolerance: f
         .is_some_and(|(measured, budget)| f64::from(*measured) <= f64::from(*budget) * (1.0 + tolerance));
     let text = |count: Option<&u32>| count.map_or_else(|| "none".to_owned(), u32::to_string);
     let verdict = if is_within { Verdict::Within } else { Verdict::Over };
-    Line { what, measured: text(measured), budget: text(budget), verdict }
+    let growth = measured
+        .zip(budget)
+        .map(|(measured, budget)| 100.0 * (f64::from(*measured) / f64::from(*budget) - 1.0));
+    Line { what, measured: text(measured), budget: text(budget), growth, verdict }
 }
 
 /// Formats the lines as a table.
 pub fn table(lines: &[Line]) -> Vec<String> {
-    let mut rows = vec![["what", "measured", "budget", ""].map(str::to_owned).to_vec()];
-    for Line { what, measured, budget, verdict } in lines {
+    let mut rows = vec![["what", "measured", "budget", "growth", ""].map(str::to_owned).to_vec()];
+    for Line { what, measured, budget, growth, verdict } in lines {
         let word = match verdict {
             Verdict::Within => "ok",
             Verdict::Over => "OVER",
             Verdict::Skipped(_) => "skipped",
         };
-        rows.push(vec![what.clone(), measured.clone(), budget.clone(), word.to_owned()]);
+        let growth = growth.map_or_else(String::new, |percent| format!("{percent:+.1} %"));
+        rows.push(vec![what.clone(), measured.clone(), budget.clone(), growth, word.to_owned()]);
     }
     aligned(&rows)
 }

@@ -11,7 +11,7 @@ use overlay_lab::{
     direct::{AUTO, wait_direct},
 };
 
-use super::{Ends, Mode, counters::Counters, direct};
+use super::{Ends, Mode, counters::Counters, direct, policy};
 use crate::veth;
 
 /// Two hosts with agents, two containers on the first and one on the second.
@@ -19,7 +19,8 @@ pub(crate) struct Ours {
     lab: Lab,
     /// The variant: `ours` uses veth, `netkit` uses netkit, `secret` an encrypted network, `service` reaches the remote
     /// container through a VIP, and `joined` puts the client in a different, routed network. `direct` uses direct
-    /// routing and `xdp` the XDP program, beside which `hosts-xdp` measures the hosts themselves.
+    /// routing and `xdp` the XDP program, beside which `hosts-xdp` measures the hosts themselves. `policy` and `policy-10k`
+    /// have a network policy that allows 10 and 10 000 peers.
     name: &'static str,
     /// Counters of the first host.
     counters: Counters,
@@ -61,6 +62,11 @@ impl Ours {
                 publish: Vec::new(),
             });
         }
+        match name {
+            "policy" => policy::declare(&mut lab, 10),
+            "policy-10k" => policy::declare(&mut lab, 10_000),
+            _ => {}
+        }
         lab.write_cluster()?;
         for host in &lab.hosts {
             host.set_node("endpoints", if name == "netkit" { "netkit" } else { "veth" })?;
@@ -76,6 +82,9 @@ impl Ours {
         }
         if name == "direct" {
             wait_direct(&[&lab.hosts[0], &lab.hosts[1]])?;
+        }
+        if name.starts_with("policy") {
+            policy::check(&lab)?;
         }
         let counters = Counters::open(&lab.hosts[0].pin_dir)?;
         Ok(Self { lab, name, counters })
@@ -152,6 +161,7 @@ impl Mode for Ours {
             "hosts-xdp" => return "eth0 - eth0, xdp_underlay, from_underlay".to_owned(),
             "service" => "; to a service with one backend",
             "joined" => "; to a routed network, through the gateway",
+            "policy" | "policy-10k" => "; with a policy at both ends",
             _ => "",
         };
         format!("eth0 - {}, peer eth0{to}", self.hops())

@@ -28,7 +28,7 @@ const FIGURES: [(&str, &str); 9] = [
 ];
 
 /// The modes that are also compared with a baseline other than plain hosts.
-const COMPARISONS: [(&str, &str); 12] = [
+const COMPARISONS: [(&str, &str); 14] = [
     ("ours", "headers"),
     ("ours", "docker"),
     ("direct", "redirect"),
@@ -38,6 +38,8 @@ const COMPARISONS: [(&str, &str); 12] = [
     ("nodeport-xdp", "kube-proxy"),
     ("netkit", "docker"),
     ("joined", "ours"),
+    ("policy", "ours"),
+    ("policy-10k", "ours"),
     ("egress", "docker0"),
     ("secret", "wireguard"),
     ("secret", "esp"),
