@@ -1,6 +1,7 @@
 //! The keys and values of all maps. The crate documentation has their layout rules.
 
 mod connection;
+mod event;
 mod fdb;
 mod multicast;
 mod net;
@@ -15,6 +16,10 @@ pub use self::{
     connection::{
         Affinity, Connection, ConnectionKey, ConntrackConfig, ConntrackUsage, MAX_CONNECTIONS,
         MAX_FRAGMENTED, MIN_CONNECTIONS, PORT_SLOTS, PortTracking,
+    },
+    event::{
+        EVENT_FRAME_BYTES, EVENT_RATE_SLOTS, EVENT_RING_BYTES, EVENTS_PER_SECOND, Event, EventHeader,
+        EventRate,
     },
     fdb::{Fdb, FdbKey, MAX_SLICE, MAX_SLOTS, Slice},
     multicast::{

@@ -7,7 +7,13 @@ use overlay_common::{
 };
 
 use crate::{
-    conntrack::Tracking, fib, inner::Flow, maps::Network, outer::Outer, policy::Query, service::Selection,
+    conntrack::Tracking,
+    fib,
+    inner::Flow,
+    maps::{EventRecord, Network},
+    outer::Outer,
+    policy::Query,
+    service::Selection,
 };
 
 /// The state of one packet. Nothing in it outlives the packet, and nothing is reset before the next one.
@@ -28,6 +34,7 @@ pub(crate) struct Context {
     pub(crate) group: Ip16,
     /// The underlay route of a packet that XDP transmits.
     pub(crate) next_hop: fib::Route,
+    pub(crate) event: EventRecord,
 }
 
 /// The network of the port that a packet came from.

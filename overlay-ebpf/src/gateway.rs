@@ -15,7 +15,7 @@ use overlay_common::{Counter, DropReason, header::protocol, icmp::Error};
 pub(crate) use self::{fast_path::route_fast, route::route};
 use crate::{
     context::Context,
-    maps,
+    events, maps,
     stage::{self, Outcome, Skb},
 };
 
@@ -34,7 +34,7 @@ const TOO_BIG: Outcome = -15;
 #[unsafe(export_name = "gateway_reply")]
 #[inline(never)]
 pub(crate) extern "C" fn reply(skb: Skb, outcome: Outcome) -> Outcome {
-    stage::run(skb, |pkt, Context { flow, source, hop, .. }| {
+    stage::run(skb, |pkt, Context { flow, source, hop, event, .. }| {
         let (reason, error) = match outcome {
             FOR_GATEWAY if echo::may_be_request(&pkt, flow)? => {
                 echo::reply(pkt, flow)?;
@@ -47,8 +47,9 @@ pub(crate) extern "C" fn reply(skb: Skb, outcome: Outcome) -> Outcome {
             TOO_BIG => (DropReason::TooBig, Error::too_big(hop.mtu)),
             _ => (DropReason::NotRouted, Error::NO_ROUTE),
         };
-        reject::reply(pkt, source.vni, error).map_err(|_| reason)?;
-        maps::count_drop(source.vni, reason);
+        events::reject(pkt, event, (source.vni, reason), |pkt| {
+            reject::reply(pkt, source.vni, error).map(drop).map_err(|_| reason)
+        })?;
         maps::count(Counter::Refused);
         Ok(REPLY)
     })

@@ -28,6 +28,7 @@ mod deliver;
 mod dhcp;
 mod direct;
 mod encap;
+mod events;
 mod fast_path;
 mod fib;
 mod from_anchor;
@@ -179,7 +180,7 @@ pub fn xdp_underlay(ctx: &XdpContext) -> u32 {
     }
 }
 
-/// Maps a result to a TC action, and counts drops.
+/// Maps a result to a TC action, and counts and reports drops.
 #[inline(always)]
 fn finish(ctx: &TcContext, result: Result<Verdict, Dropped>) -> i32 {
     let sampled = trace::is_sampled();
@@ -208,6 +209,7 @@ fn finish(ctx: &TcContext, result: Result<Verdict, Dropped>) -> i32 {
                 trace::dropped(ctx, vni, reason);
             }
             maps::count_drop(vni, reason);
+            events::dropped(&Packet::new(ctx), vni, reason);
             TC_ACT_SHOT
         }
     }

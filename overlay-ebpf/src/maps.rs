@@ -2,6 +2,7 @@
 
 mod connections;
 mod direct;
+mod events;
 mod multicast;
 mod policy;
 mod published;
@@ -27,6 +28,7 @@ pub(crate) use self::{
         set_fragment, track_port,
     },
     direct::{is_direct_net, is_direct_path},
+    events::{EventRecord, admit_event, count_lost_event, submit_event},
     multicast::{charge_rate, copies, has_multicast, is_within_rate, listener, message, submit},
     policy::{count_hit, is_peer, rule},
     published::published,

@@ -17,6 +17,8 @@ use crate::{helpers, maps, stage::Outcome};
 pub(crate) const ALLOWED: Outcome = -30;
 /// The rules deny it.
 pub(crate) const DENIED: Outcome = -31;
+/// The rules allow it, but those in audit mode would not.
+pub(crate) const AUDITED: Outcome = -32;
 
 /// The input and state of a rule lookup. It is in the `Context`, because multicast replication also looks up rules and
 /// has little stack left.
@@ -27,7 +29,7 @@ pub(crate) struct Query {
     /// The next rule.
     at: RuleKey,
     /// The counter of the rule that decided.
-    counter: u64,
+    pub(crate) counter: u64,
     lookup: Key<PeerKey>,
     pub(crate) service: Service,
     /// The action of the rule that decided.
@@ -51,7 +53,7 @@ pub(crate) fn check_copy(ifindex: u32) -> Result<(), DropReason> {
     let is_allowed = maps::port(ifindex)?.policy.ingress == 0
         || match maps::context()?.query.copies {
             Query::EXEMPT => true,
-            Query::JUDGED => judge(ifindex.into(), 1, 1) == ALLOWED,
+            Query::JUDGED => matches!(judge(ifindex.into(), 1, 1), ALLOWED | AUDITED),
             _ => false,
         };
     if is_allowed { Ok(()) } else { Err(DropReason::PolicyIngress) }
@@ -81,7 +83,11 @@ fn walk(ifindex: u32, is_ingress: bool, is_new: bool) -> Result<Outcome, DropRea
             if query.action == Rule::DENY || query.action == Rule::AUDIT && is_new {
                 maps::count_hit(&query.counter);
             }
-            return Ok(if query.action == Rule::DENY { DENIED } else { ALLOWED });
+            return Ok(match query.action {
+                Rule::DENY => DENIED,
+                Rule::AUDIT => AUDITED,
+                _ => ALLOWED,
+            });
         }
     }
     Ok(DENIED)

@@ -15,6 +15,7 @@ use overlay_common::{
 
 use crate::{
     context::Context,
+    events,
     icmp_error::folded,
     inner::Flow,
     maps,
@@ -27,16 +28,15 @@ use crate::{
 #[unsafe(export_name = "too_big_reply")]
 #[inline(never)]
 pub(crate) extern "C" fn reply(skb: Skb) -> Outcome {
-    stage::run(skb, |pkt, Context { flow, hop, .. }| {
+    stage::run(skb, |pkt, Context { flow, hop, event, .. }| {
         let eth = *pkt.at::<Eth>(0)?;
         // Outside a port the sender is an external client, which has no route to the gateway.
         let net = if maps::port(pkt.ifindex()).is_ok() { maps::net(hop.vni) } else { None };
-        match flow.family {
-            Family::V4 => reply_v4(pkt, net, &eth, flow, hop.mtu)?,
-            Family::V6 => reply_v6(pkt, net, &eth, flow, hop.mtu)?,
-            Family::Other => return Err(DropReason::TooBig),
-        };
-        maps::count_drop(hop.vni, DropReason::TooBig);
+        events::reject(pkt, event, (hop.vni, DropReason::TooBig), |pkt| match flow.family {
+            Family::V4 => reply_v4(pkt, net, &eth, flow, hop.mtu).map(drop),
+            Family::V6 => reply_v6(pkt, net, &eth, flow, hop.mtu).map(drop),
+            Family::Other => Err(DropReason::TooBig),
+        })?;
         maps::count(Counter::TooBigAnswered);
         Ok(DONE)
     })

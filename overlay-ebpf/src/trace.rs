@@ -4,7 +4,15 @@
 use aya_ebpf::{Global, programs::TcContext};
 use overlay_common::DropReason;
 
-use crate::{helpers, packet::Packet};
+use crate::{
+    helpers,
+    packet::Packet,
+    stage::{DONE, Outcome, Skb},
+};
+
+/// The outcomes that are logged, besides a `DropReason`.
+const PASSED: Outcome = -2;
+const FORWARDED: Outcome = -3;
 
 /// One in this many frames is logged; 0 disables tracing. Set at load time.
 #[unsafe(no_mangle)]
@@ -20,27 +28,42 @@ pub(crate) fn is_sampled() -> bool {
 /// Logs that a frame was passed to the host stack.
 #[inline(always)]
 pub(crate) fn passed(ctx: &TcContext) {
-    let device = Packet::new(ctx).ifindex();
-    aya_log_ebpf::info!(ctx, "device {}: {} bytes passed to the host", device, ctx.len());
+    log(Packet::new(ctx).skb(), PASSED, 0);
 }
 
 /// Logs that a frame was forwarded.
 #[inline(always)]
 pub(crate) fn forwarded(ctx: &TcContext) {
-    let device = Packet::new(ctx).ifindex();
-    aya_log_ebpf::info!(ctx, "device {}: {} bytes forwarded", device, ctx.len());
+    log(Packet::new(ctx).skb(), FORWARDED, 0);
 }
 
 /// Logs that a frame was dropped.
 #[inline(always)]
 pub(crate) fn dropped(ctx: &TcContext, vni: u32, reason: DropReason) {
-    let device = Packet::new(ctx).ifindex();
-    aya_log_ebpf::info!(
-        ctx,
-        "device {}: {} bytes of VNI {} dropped: reason {}",
-        device,
-        ctx.len(),
-        vni,
-        reason as u32
-    );
+    log(Packet::new(ctx).skb(), reason as Outcome, vni.into());
+}
+
+/// A stage, because inlined it would be verified again for each path through a program.
+#[unsafe(export_name = "trace_log")]
+#[inline(never)]
+extern "C" fn log(skb: Skb, outcome: Outcome, vni: u64) -> Outcome {
+    // Kernels before 6.8 verify and keep a global function that is never called.
+    if TRACE_SAMPLE.load() == 0 {
+        return DONE;
+    }
+    let ctx = &TcContext::new(skb);
+    let (device, len) = (Packet::new(ctx).ifindex(), ctx.len());
+    match outcome {
+        PASSED => aya_log_ebpf::info!(ctx, "device {}: {} bytes passed to the host", device, len),
+        FORWARDED => aya_log_ebpf::info!(ctx, "device {}: {} bytes forwarded", device, len),
+        reason => aya_log_ebpf::info!(
+            ctx,
+            "device {}: {} bytes of VNI {} dropped: reason {}",
+            device,
+            len,
+            vni,
+            reason
+        ),
+    }
+    DONE
 }

@@ -1,7 +1,7 @@
 //! The node agent: follows the cluster engine, keeps the kernel at the desired state, and serves the API.
 //!
 //! The agent consists of parts that own their state: `underlay`, `endpoints`, `encryption`, `firewall`, `multicast`,
-//! `direct`, `host_routes`, `recovery`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`,
+//! `direct`, `flows`, `host_routes`, `recovery`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`,
 //! which `wiring` defines. The event loop here and the API handlers in `control` share the `Agent` behind one lock.
 
 mod clock;
@@ -15,11 +15,12 @@ mod endpoints;
 mod firewall;
 #[cfg(test)]
 mod fixture;
+mod flows;
 mod health;
 mod host_routes;
 mod hostname;
 mod multicast;
-mod preflight;
+pub(crate) mod preflight;
 mod reconciler;
 mod recovery;
 mod report;
@@ -103,6 +104,7 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
         tokio::spawn(trace.run());
     }
     let snooped = agent.reconciler.datapath.snoop_reader()?;
+    let packet_events = agent.reconciler.datapath.event_reader()?;
     agent.start(events.next().await).await?;
     let (engine, probes) = (Arc::clone(&agent.engine), agent.underlay.probes().clone());
     tokio::spawn(probes.clone().run(config.vxlan.port));
@@ -116,11 +118,17 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
         // Dropping `done` ends the wait.
         let _closed = stopped.await;
     }));
+    tokio::spawn(handle.clone().serve_peers());
     tokio::spawn(handle.run_host_endpoints());
     let shared = Arc::clone(&agent);
     tokio::spawn(multicast::run(snooped, move |input| {
         let agent = Arc::clone(&shared);
         async move { agent.lock().await.handle_multicast(&input) }
+    }));
+    let shared = Arc::clone(&agent);
+    tokio::spawn(flows::run(packet_events, move |events| {
+        let agent = Arc::clone(&shared);
+        async move { agent.lock().await.add_events(&events) }
     }));
     tokio::spawn(renew_direct_paths(Arc::clone(&agent)));
     tracing::info!(node = config.node.name, "running");

@@ -6,6 +6,7 @@ mod control;
 mod error;
 mod extract;
 mod fdstream;
+pub mod flows;
 mod handlers;
 mod metrics;
 pub mod monitor;

@@ -1,12 +1,17 @@
 //! The `overlay` command line: argument parsing, dispatch and exit codes.
 
 mod args;
+mod capture;
+mod check;
 mod cluster;
 mod commands;
 mod connections;
+mod container;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod docker;
+mod explain;
+mod flows;
 mod key;
 mod man_pages;
 #[cfg(test)]
@@ -93,6 +98,8 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
             Ok((text, code)) => print(&text, code),
             Err(error) => fail(&error, STATUS_NO_RESPONSE),
         },
+        Command::Explain(args) => finish_remote(commands::explain(&cli.paths, args)),
+        Command::Check(args) => finish_remote(commands::check(&cli.paths, args)),
         Command::Ping(args) => finish_remote(commands::ping(&cli.paths, args)),
         Command::Ipam(Ipam::Check(output)) => finish_remote(commands::ipam_check(&cli.paths, *output)),
         Command::Cluster(Cluster::Init(init)) => finish_local(cluster::init(&cli.paths, init)),
@@ -109,6 +116,8 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         | Command::Node(_)
         | Command::Events(_)
         | Command::Connections(_)
+        | Command::Flows(_)
+        | Command::Capture(_)
         | Command::Drops(_)
         | Command::Dump(_) => {
             finish_remote(commands::run(&cli.paths, &cli.command).map(|text| (text, ExitCode::SUCCESS)))

@@ -30,9 +30,11 @@ use crate::{
     },
     cluster::{Cluster, EndpointId, SourceError, Vteps},
     config::{self, Config},
+    gossip::transport::Queries,
     paths::Paths,
     problem::{Problem, ProblemCode},
     tables::event::Event,
+    util::words::quoted,
     wireguard::NodeKey,
 };
 
@@ -134,6 +136,19 @@ pub(crate) trait Engine: Send + Sync {
     /// Confirms a mass deletion that the engine holds back. Returns the number of endpoints.
     async fn accept_deletions(&self) -> ApiResult<usize> {
         Err(self.unsupported(Feature::AcceptDeletions))
+    }
+
+    /// Sends a request to another node's agent, and returns its response.
+    async fn ask(&self, node: &str, _request: &[u8]) -> ApiResult<Vec<u8>> {
+        let (engine, node) = (self.name(), quoted(node));
+        Err(ApiError::conflict(format!(
+            "engine {engine:?} cannot ask other nodes; run the command on node {node}"
+        )))
+    }
+
+    /// The requests of other nodes' agents.
+    fn queries(&self) -> Option<Queries> {
+        None
     }
 
     // Health.

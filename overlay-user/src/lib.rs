@@ -15,6 +15,7 @@ mod daemonset;
 pub mod decoders;
 pub mod docker;
 mod engine;
+mod flows;
 pub mod gossip;
 pub mod kernel;
 pub mod kubernetes;

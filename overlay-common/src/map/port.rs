@@ -75,8 +75,10 @@ impl Port {
     pub const EGRESS: u32 = 8;
     /// Packets from the endpoint's own addresses may be routed directly.
     pub const DIRECT: u32 = 16;
-    /// It has a rule list, so its connections are tracked.
+    /// Its connections are tracked and judged: it has a rule list, or `RECORD`.
     pub const POLICY: u32 = 32;
+    /// Its allowed connections are reported in `EVENTS`.
+    pub const RECORD: u32 = 64;
 
     /// Creates a port with no slice; `None` if it exceeds `PORT_MACS` or `PORT_PREFIXES`.
     pub fn new(vni: Vni, macs: &[MacAddr], prefixes: &[Prefix], flags: u32) -> Option<Self> {

@@ -8,7 +8,7 @@ mod entry;
 use overlay_common::{
     DropReason, Ip16, MacAddr,
     header::{Eth, ethertype, icmpv6, protocol},
-    map::{Connection, ConnectionKey, Fdb},
+    map::{Connection, ConnectionKey, Event, Fdb, Port},
     policy::Service,
     tcp,
 };
@@ -16,10 +16,10 @@ use overlay_common::{
 use super::{Tracking, parse};
 use crate::{
     context::Context,
-    helpers,
+    events, helpers,
     maps::{self, Network},
     packet::Packet,
-    policy::{ALLOWED, DENIED, Query, judge},
+    policy::{ALLOWED, AUDITED, DENIED, Query, judge},
     stage::{self, DONE, Outcome, Skb},
 };
 
@@ -79,13 +79,26 @@ fn stages(skb: Skb, ifindex: u64, is_inbound: u64) -> Result<Outcome, DropReason
     } else {
         stage::result(judge(ifindex, is_ingress, u64::from(!is_outdated)))?
     };
-    if found == UNSEEN_EITHER && verdict == ALLOWED {
+    if found == UNSEEN_EITHER && verdict != DENIED {
         stage::result(ask_about_egress())?;
         verdict = stage::result(judge(ifindex, 0, 1))?;
     }
     // A reply to the node's address may be for a client that it masquerades. The peer's next packet will tell.
     let found = if is_own_node && is_inbound == 0 { SINGLE } else { found };
-    stage::result(record(found, u64::from(verdict == ALLOWED), is_inbound, is_ingress, is_own_node.into()))?;
+    stage::result(record(found, u64::from(verdict != DENIED), is_inbound, is_ingress, is_own_node.into()))?;
+    if verdict != ALLOWED || maps::port(ifindex as u32)?.flags & Port::RECORD != 0 {
+        let flag = |is_set: bool, flag: u32| u32::from(is_set) * flag;
+        let reason = if is_ingress != 0 { DropReason::PolicyIngress } else { DropReason::PolicyEgress };
+        let event = Event::POLICY
+            | reason as u32
+            | flag(verdict == DENIED, Event::DROPPED)
+            | flag(verdict == AUDITED, Event::AUDITED)
+            | flag(is_ingress != 0, Event::INGRESS)
+            | flag(is_ingress != is_inbound, Event::REPLY)
+            | flag(is_outdated, Event::KNOWN)
+            | flag(is_own_node, Event::OWN_NODE);
+        events::report(skb, event.into(), 0, ifindex);
+    }
     Ok(verdict)
 }
 

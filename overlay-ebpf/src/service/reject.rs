@@ -10,7 +10,8 @@ use overlay_common::{
 
 use crate::{
     conntrack::Tracking,
-    icmp_error, maps,
+    context::Context,
+    events, icmp_error, maps,
     packet::{ETH, Packet},
     stage::{self, DONE, Outcome, Skb},
 };
@@ -19,9 +20,10 @@ use crate::{
 #[unsafe(export_name = "service_reject")]
 #[inline(never)]
 pub(crate) extern "C" fn reject(skb: Skb) -> Outcome {
-    stage::run(skb, |pkt, context| {
-        reply(pkt, &context.tracking)?;
-        maps::count_drop(context.source.vni, DropReason::NoBackend);
+    stage::run(skb, |pkt, Context { tracking, source, event, .. }| {
+        events::reject(pkt, event, (source.vni, DropReason::NoBackend), |pkt| {
+            reply(pkt, tracking).map(drop)
+        })?;
         maps::count(Counter::Refused);
         Ok(DONE)
     })

@@ -2,6 +2,7 @@
 
 mod connections;
 mod endpoints;
+mod flows;
 mod policies;
 mod resources;
 mod runtime;

@@ -30,10 +30,29 @@ const CAPABILITIES: [(&str, u32); 3] = [("CAP_NET_ADMIN", 12), ("CAP_PERFMON", 3
 /// Checks the kernel version, the capabilities and the BPF file system, which it mounts if necessary.
 pub(super) fn check(pin_dir: &Path) -> anyhow::Result<()> {
     check_kernel(&version::release())?;
-    let status = fs::read_to_string("/proc/self/status")
-        .context("cannot read /proc/self/status; is /proc mounted?")?;
-    check_capabilities(&status)?;
-    check_bpffs(pin_dir)
+    check_own_capabilities()?;
+    if lacks_bpffs(pin_dir)? {
+        mount("bpf", MOUNT_POINT, "bpf", MountFlags::empty(), None).with_context(|| {
+            format!("no BPF file system is mounted; mount one: mount -t bpf bpf {MOUNT_POINT}")
+        })?;
+    }
+    Ok(())
+}
+
+/// The checks of `check`, each with its name. They change nothing.
+pub(crate) fn results(pin_dir: &Path) -> [(&'static str, anyhow::Result<()>); 3] {
+    [
+        ("kernel", check_kernel(&version::release())),
+        ("capabilities", check_own_capabilities()),
+        ("BPF file system", lacks_bpffs(pin_dir).map(drop)),
+    ]
+}
+
+fn check_own_capabilities() -> anyhow::Result<()> {
+    check_capabilities(
+        &fs::read_to_string("/proc/self/status")
+            .context("cannot read /proc/self/status; is /proc mounted?")?,
+    )
 }
 
 /// Disables core dumps, which would contain keys.
@@ -105,10 +124,10 @@ pub(super) fn check_capabilities(status: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that objects can be pinned: the nearest existing directory must be on a BPF file system.
-fn check_bpffs(pin_dir: &Path) -> anyhow::Result<()> {
+/// Whether the agent must mount a BPF file system to pin objects. Fails if that would not help.
+fn lacks_bpffs(pin_dir: &Path) -> anyhow::Result<bool> {
     if is_bpffs(pin_dir)? {
-        return Ok(());
+        return Ok(false);
     }
     // A mount created in the container would disappear with the container, and so would the pinned datapath.
     if pin_dir.starts_with(HOST_MOUNT_POINT) {
@@ -121,8 +140,7 @@ fn check_bpffs(pin_dir: &Path) -> anyhow::Result<()> {
             pin_dir.display()
         );
     }
-    mount("bpf", MOUNT_POINT, "bpf", MountFlags::empty(), None)
-        .with_context(|| format!("no BPF file system is mounted; mount one: mount -t bpf bpf {MOUNT_POINT}"))
+    Ok(true)
 }
 
 fn is_bpffs(path: &Path) -> anyhow::Result<bool> {

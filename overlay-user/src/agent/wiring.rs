@@ -2,6 +2,7 @@
 
 mod endpoints;
 mod events;
+mod flows;
 mod recovery;
 mod status;
 
@@ -14,6 +15,7 @@ use super::{
     encryption::Encryption,
     endpoints::Endpoints,
     firewall::{Firewall, ports::ReservedPorts},
+    flows::Flows,
     health::Health,
     host_routes::{self, HostRoutes},
     hostname::Hostname,
@@ -53,6 +55,7 @@ pub(super) struct Agent {
     pub(super) endpoints: Endpoints,
     pub(super) encryption: Encryption,
     pub(super) firewall: Firewall,
+    pub(super) flows: Flows,
     multicast: Multicast,
     direct: DirectRouting,
     host_routes: HostRoutes,
@@ -86,6 +89,7 @@ impl Agent {
             engine: Arc::new(Offline),
             health: Health::open(&paths.state_dir),
             firewall: Firewall::new(config, reserved),
+            flows: Flows::new(config.vxlan.port),
             multicast: Multicast::new(underlay.vteps(&state)),
             direct: DirectRouting::default(),
             host_routes: HostRoutes::default(),
@@ -180,6 +184,7 @@ impl Agent {
         self.underlay.check_routes(&self.state, &mut self.health);
         self.check_connections();
         self.remove_rule_hits();
+        self.sync_recording().await;
         self.check_engine().await;
         self.record_nodes().await;
         self.health.save_history();

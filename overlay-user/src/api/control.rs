@@ -2,6 +2,7 @@
 
 use super::{
     error::ApiResult,
+    flows::FlowControl,
     policy::PolicyControl,
     runtime::RuntimeControl,
     types::{
@@ -19,7 +20,7 @@ use std::future::Future;
 ///
 /// A handler may be dropped at any await point when its client disconnects. Work that must run to completion belongs in
 /// a task of its own.
-pub trait Control: RuntimeControl + PolicyControl + Clone + Send + Sync + 'static {
+pub trait Control: RuntimeControl + PolicyControl + FlowControl + Clone + Send + Sync + 'static {
     /// The node's status.
     fn status(&self) -> impl Future<Output = ApiResult<Status>> + Send;
     /// All networks.

@@ -3,6 +3,7 @@
 
 pub(super) mod connections;
 pub(super) mod endpoints;
+pub(super) mod flows;
 pub(super) mod policies;
 pub(super) mod published;
 pub(super) mod routes;

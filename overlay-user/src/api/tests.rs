@@ -4,6 +4,7 @@ mod access;
 mod aliases;
 mod connections;
 mod fake;
+mod flows;
 mod openapi;
 mod overload;
 mod policy;

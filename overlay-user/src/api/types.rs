@@ -7,6 +7,7 @@ mod cluster;
 mod connection;
 mod docker;
 mod dump;
+mod flow;
 mod ipam;
 mod network;
 mod policy;
@@ -27,6 +28,9 @@ pub use connection::{
 };
 pub use docker::{BuiltinNetwork, EndpointLabels, NetworkLabel, Notes};
 pub use dump::{FdbRow, FloodRow, NeighRow, PortRow, Row, Table, VtepRow};
+pub use flow::{
+    DroppedFrame, Flow, FlowList, FlowPeer, FlowQuery, FlowVerdict, FrameQuery, Recording, RecordingStart,
+};
 pub use ipam::{BlockInfo, IpamFault, IpamInfo, Lease, Leased, Reserve, SubnetInfo};
 pub use network::{NetworkCreate, NetworkInfo};
 pub use policy::{Denials, PolicyCreate, PolicyInfo};

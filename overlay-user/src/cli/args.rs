@@ -1,7 +1,9 @@
 //! Commands and flags. The doc comments here are the `--help` text.
 
 mod connections;
+mod diagnose;
 mod docker;
+mod flows;
 mod key;
 mod network;
 mod parse;
@@ -12,10 +14,12 @@ mod service;
 
 pub(super) use self::{
     connections::Connections,
+    diagnose::{Capture, Check, Explain},
     docker::{Docker, Gc},
+    flows::Flows,
     key::Key,
     network::{Network, NetworkCreate, NetworkUpdate},
-    policy::{Policy, PolicyAdd},
+    policy::{Policy, PolicyAdd, PolicySuggest, SuggestFormat},
     publish::{Publish, PublishAdd},
     route::{Pair, Route},
     service::{Service, ServiceAdd, ServiceUpdate},
@@ -63,7 +67,7 @@ pub(super) enum Command {
     /// Publish, list and unpublish service ports
     #[command(subcommand, after_help = "Example: overlay publish list")]
     Publish(Publish),
-    /// Add, list, show and delete network policies
+    /// Add, list, show, delete and suggest network policies
     #[command(subcommand, after_help = "Example: overlay policy list")]
     Policy(Policy),
     /// Show, check and reserve IP addresses
@@ -84,6 +88,20 @@ pub(super) enum Command {
     /// List the connections that this node tracks for services and policies
     #[command(after_help = "Example: overlay connections --service web --state established")]
     Connections(Connections),
+    /// List recent drops and connections, with names, reasons and policy rules
+    #[command(after_help = flows::HELP)]
+    Flows(Flows),
+    /// Send a probe from a container, and name where and why it stops (exit code 0 if it gets a reply)
+    #[command(after_help = "Example: overlay explain web db 5432")]
+    Explain(Explain),
+    /// Check this host, or the cluster if the agent runs (exit code 0 if nothing fails)
+    #[command(after_help = "Example: overlay check --bundle report.json")]
+    Check(Check),
+    /// Capture a container's packets as pcapng: both directions, and dropped packets with their reason
+    #[command(
+        after_help = "Example: overlay capture web -w web.pcapng\n         overlay capture web | wireshark -k -i -"
+    )]
+    Capture(Capture),
     /// Show drop counters by reason and network
     #[command(after_help = "Example: overlay drops --all -o json")]
     Drops(Drops),

@@ -5,7 +5,8 @@ use super::{
         self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Node, Output,
         Prefix,
     },
-    connections, key, network, output, policy, publish, resource, route, service, status,
+    capture, check, connections, explain, flows, key, network, output, policy, publish, resource, route,
+    service, status,
 };
 use crate::{
     api::{
@@ -48,7 +49,7 @@ pub(super) fn status(paths: &Paths, output: Output) -> anyhow::Result<(String, E
 /// `overlay ipam check`: returns the output and the exit code.
 pub(super) fn ipam_check(paths: &Paths, output: Output) -> anyhow::Result<(String, ExitCode)> {
     let faults: Vec<IpamFault> = block_on(async { Ok(client(paths).get("/v1/ipam-check").await?) })?;
-    let code = if faults.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(super::FAILED) };
+    let code = exit_code(faults.is_empty());
     Ok((output::render(output, &faults, |faults| output::ipam_faults(faults))?, code))
 }
 
@@ -56,12 +57,25 @@ pub(super) fn ipam_check(paths: &Paths, output: Output) -> anyhow::Result<(Strin
 pub(super) fn ping(paths: &Paths, args: &args::Ping) -> anyhow::Result<(String, ExitCode)> {
     let path = format!("/v1/ping/{}", segment(&args.to));
     let ping: types::Ping = block_on(async { Ok(client(paths).get(&path).await?) })?;
-    let code = if ping.rtt_us.is_some() && !ping.endpoint_down {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(super::FAILED)
-    };
+    let code = exit_code(ping.rtt_us.is_some() && !ping.endpoint_down);
     Ok((output::render(args.output, &ping, output::ping)?, code))
+}
+
+/// `overlay explain`: returns the output and the exit code.
+pub(super) fn explain(paths: &Paths, args: &args::Explain) -> anyhow::Result<(String, ExitCode)> {
+    let explanation = block_on(explain::run(&client(paths), args))?;
+    Ok((output::render(args.output, &explanation, explain::to_text)?, exit_code(explanation.is_reached())))
+}
+
+/// `overlay check`: returns the output and the exit code.
+pub(super) fn check(paths: &Paths, args: &args::Check) -> anyhow::Result<(String, ExitCode)> {
+    let results = block_on(check::run(paths, &client(paths), args))?;
+    let code = exit_code(!results.iter().any(check::Finding::has_failed));
+    Ok((output::render(args.output, &results, |results| check::to_text(results))?, code))
+}
+
+fn exit_code(is_success: bool) -> ExitCode {
+    if is_success { ExitCode::SUCCESS } else { ExitCode::from(super::FAILED) }
 }
 
 /// Runs any other command that calls the agent, and returns its output.
@@ -101,12 +115,16 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             }
             Command::Ipam(command) => ipam(&client, command).await,
             Command::Connections(args) => connections::run(&client, args).await,
+            Command::Capture(args) => capture::run(&client, args).await,
+            Command::Flows(args) => flows::run(&client, args).await,
             Command::Drops(args) => drops(&client, args).await,
             Command::Dump(args) => dump(&client, args).await,
             Command::Agent(_)
             | Command::Cluster(Cluster::Init(_) | Cluster::Token(_))
             | Command::Status(_)
             | Command::Ping(_)
+            | Command::Explain(_)
+            | Command::Check(_)
             | Command::Upgrade { .. }
             | Command::Docker(_)
             | Command::Uninstall

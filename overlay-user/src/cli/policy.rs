@@ -1,5 +1,7 @@
 //! `overlay policy`.
 
+mod suggest;
+
 use std::slice;
 
 use anyhow::{Result, ensure};
@@ -31,6 +33,7 @@ pub(super) async fn run(client: &Client, command: &Policy) -> Result<String> {
             all.retain(|policy| !policy.managed || policy.text.has_rules());
             render(*output, &all, |all| policies(all))
         }
+        Policy::Suggest(args) => suggest::run(client, args).await,
         Policy::Show(named) => resource::show(client, POLICIES, named, policy).await,
         Policy::Delete(Named { name, output }) => {
             let found: PolicyInfo = client.get(&format!("{POLICIES}/{}", segment(name))).await?;

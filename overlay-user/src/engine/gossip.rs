@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     api::{
-        server::ApiResult,
+        server::{ApiError, ApiResult},
         types::{GossipStatus, NodeState},
     },
     cluster::{EndpointId, Vteps},
@@ -30,13 +30,13 @@ use crate::{
         self, Gossip, GossipSource, Options, Peer,
         bootstrap::{self, BootstrapError},
         membership::{liveness::Alive, record::NodeRecord},
-        transport::{Counters, EncryptedTransport, Security, SharedRing},
+        transport::{Counters, EncryptedTransport, Queries, Security, SharedRing},
     },
     kernel::netlink::{device_index, veth::host_ifname},
     paths::Paths,
     problem::{Problem, ProblemCode},
     tables::event::Event,
-    util::files,
+    util::{files, words::quoted},
     wireguard::{NodeKey, PrivateKeyError, PrivateKeys},
 };
 
@@ -81,7 +81,7 @@ impl Launcher for GossipLauncher {
         let security = ring.clone().map_or(Security::Insecure, Security::Ring);
         let counters: Arc<Counters> = Arc::default();
         let transport = EncryptedTransport::new(security, Arc::clone(&counters));
-        let vteps = node.status.vteps;
+        let (vteps, queries) = (node.status.vteps, transport.queries());
         let options = Options {
             node: config.node.name.clone(),
             vteps: vteps.iter().collect(),
@@ -98,7 +98,7 @@ impl Launcher for GossipLauncher {
         };
         let gossip = Gossip::join(options).await?;
         let events = Box::new(GossipSource::new(gossip.clone()));
-        Ok((Arc::new(GossipEngine { gossip, serial: Mutex::new(0) }), events))
+        Ok((Arc::new(GossipEngine { gossip, queries, serial: Mutex::new(0) }), events))
     }
 
     async fn snapshot(&self, paths: &Paths, config: &Config) -> anyhow::Result<Event> {
@@ -121,6 +121,7 @@ impl Events for GossipSource {
 
 struct GossipEngine {
     gossip: Gossip,
+    queries: Queries,
     /// The serial number of the last change that `changes` returned.
     serial: Mutex<u64>,
 }
@@ -177,6 +178,25 @@ impl Engine for GossipEngine {
         let endpoints = self.gossip.held().await;
         self.gossip.accept().await;
         Ok(endpoints)
+    }
+
+    async fn ask(&self, node: &str, request: &[u8]) -> ApiResult<Vec<u8>> {
+        let (peer, name) =
+            (self.gossip.peers().await.into_iter().find(|peer| peer.name == node), quoted(node));
+        let peer = peer.ok_or_else(|| {
+            ApiError::not_found(format!("there is no node {name}; see `overlay node list`"))
+        })?;
+        if !peer.record.answers_queries {
+            return Err(ApiError::conflict(format!("node {name} is too old to be asked; upgrade it")));
+        }
+        let silent =
+            || ApiError::unavailable(format!("the agent of node {name} does not respond; check it there"));
+        let address = peer.address.filter(|_| peer.alive.is_visible()).ok_or_else(silent)?;
+        self.queries.ask(address, request).await.ok_or_else(silent)
+    }
+
+    fn queries(&self) -> Option<Queries> {
+        Some(self.queries.clone())
     }
 
     async fn check_health(&self) -> Vec<(ProblemCode, Option<Problem>)> {

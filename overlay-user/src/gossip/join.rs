@@ -161,6 +161,7 @@ fn machine(
         keys: options.ring.iter().flat_map(SharedRing::list).map(|key| key.id.to_string()).collect(),
         answers_probes: true,
         enforces_policy: true,
+        answers_queries: true,
         wireguard: options.keys.clone(),
         gone: gone.take(MAX_GONE).collect(),
         ..NodeRecord::new(options.vteps.clone(), env!("CARGO_PKG_VERSION"))

@@ -5,6 +5,7 @@
 //! - `replay` rejects duplicates, and `fragment` splits and reassembles messages.
 //! - `peers` tracks the verified sessions.
 //! - `session` combines these without I/O, and `socket` runs it over UDP.
+//! - `queries` carries the agents' own requests beside chitchat's messages.
 //! - `counters` and `rtt` collect statistics.
 
 mod body;
@@ -18,6 +19,7 @@ mod key;
 mod layout;
 mod limit;
 mod peers;
+mod queries;
 mod replay;
 mod ring;
 mod rtt;
@@ -32,6 +34,7 @@ pub use self::{
     counters::{Counters, Rejected, Snapshot},
     crypto::Security,
     key::{InvalidKeyId, Key, KeyId},
+    queries::{Queries, Request},
     ring::{KeyRing, Listed, RingError},
     shared::SharedRing,
     socket::EncryptedTransport,

@@ -38,7 +38,7 @@ pub use self::{
     conntrack::{RuleChange, flush_udp_conntrack},
     forward_rules::sync_forward_rules,
     forward_stats::{ForwardStats, Traffic, forward_stats},
-    others::{OtherFirewall, other_firewalls},
+    others::{OtherFirewall, drops_input, other_firewalls},
     standby::Standby,
     watch::RulesetWatch,
 };

@@ -106,6 +106,16 @@ impl NamespaceFds {
         [self.rtnl.as_fd(), self.netns.as_fd()]
     }
 
+    /// Calls a function in the namespace. Sockets that it opens stay there.
+    pub(crate) fn enter<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        let entered = || {
+            move_into_link_name_space(self.netns.as_fd(), Some(LinkNameSpaceType::Network))?;
+            work()
+        };
+        thread::scope(|scope| scope.spawn(entered).join())
+            .map_err(|_| io::Error::other("the thread panicked"))?
+    }
+
     /// Connects to the network configuration of the namespace. One connection at a time.
     pub(crate) fn connect(&self) -> Result<Rtnl, RtnlError> {
         Rtnl::from_fd(self.rtnl.try_clone()?)

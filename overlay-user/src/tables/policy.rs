@@ -65,11 +65,18 @@ pub struct PortPolicy {
     pub ingress: Option<PolicyId>,
     /// For connections that the endpoint opens.
     pub egress: Option<PolicyId>,
+    /// Whether its allowed connections are reported too.
+    pub is_recorded: bool,
 }
 
 impl PortPolicy {
     /// Whether any policy selects the endpoint.
     pub const fn is_restricted(self) -> bool {
         self.ingress.is_some() || self.egress.is_some()
+    }
+
+    /// Whether the endpoint's connections are tracked and judged.
+    pub const fn is_tracked(self) -> bool {
+        self.is_restricted() || self.is_recorded
     }
 }

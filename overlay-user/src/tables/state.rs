@@ -84,6 +84,8 @@ pub struct State {
     revision: Revision,
     /// `firewall.routed_clients`.
     admits_routed_clients: bool,
+    /// Whether the allowed connections of the local containers are reported.
+    is_recording: bool,
     /// The ports that XDP balances.
     xdp_ports: PublishedPorts,
     source_error: Option<SourceError>,
@@ -122,6 +124,7 @@ impl State {
             named_ports: policy::NamedPorts::default(),
             revision: Revision::default(),
             admits_routed_clients: false,
+            is_recording: false,
             xdp_ports: PublishedPorts::new(),
             source_error: None,
             keys: Vec::new(),
@@ -188,6 +191,11 @@ impl State {
     /// The revision after the last event.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// Turns the recording of allowed connections on or off, and returns whether that is a change.
+    pub fn set_recording(&mut self, is_recording: bool) -> bool {
+        std::mem::replace(&mut self.is_recording, is_recording) != is_recording
     }
 
     /// Sets this node's keys, the active one first.

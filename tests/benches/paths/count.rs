@@ -90,7 +90,9 @@ fn own(ends: &Ends, workload: &str, meter: Meter) -> Result<()> {
             if kind == Kind::Stream { figures.bytes as f64 / CHUNK } else { figures.count as f64 };
         Ok(figures.seconds * 1e9 / operations)
     })?;
-    if kind == Kind::Rr && ["ours", "direct", "service", "policy", "policy-10k"].contains(&meter.mode) {
+    if kind == Kind::Rr
+        && ["ours", "direct", "service", "policy", "policy-10k", "recorded"].contains(&meter.mode)
+    {
         in_programs(&mut pair, Meter { profile: false, ..meter })?;
     }
     Ok(())

@@ -31,7 +31,7 @@ pub(crate) use self::{
 };
 
 /// The names of all modes, in the order of the report.
-pub(crate) const ALL: [&str; 23] = [
+pub(crate) const ALL: [&str; 24] = [
     "hosts",
     "routed",
     "redirect",
@@ -50,6 +50,7 @@ pub(crate) const ALL: [&str; 23] = [
     "netkit",
     "policy",
     "policy-10k",
+    "recorded",
     "docker0",
     "egress",
     "wireguard",
@@ -57,8 +58,18 @@ pub(crate) const ALL: [&str; 23] = [
     "secret",
 ];
 /// Modes that run only on request. The last three encrypt.
-pub(crate) const OPT_IN: [&str; 9] =
-    ["direct", "xdp", "hosts-xdp", "netkit", "policy", "policy-10k", "wireguard", "esp", "secret"];
+pub(crate) const OPT_IN: [&str; 10] = [
+    "direct",
+    "xdp",
+    "hosts-xdp",
+    "netkit",
+    "policy",
+    "policy-10k",
+    "recorded",
+    "wireguard",
+    "esp",
+    "secret",
+];
 /// The modes that share the Docker engines.
 pub(crate) const IN_DOCKER: [&str; 2] = ["docker", "swarm"];
 
@@ -122,6 +133,7 @@ pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mo
         "netkit" => Box::new(ours::Ours::start("netkit")?),
         "policy" => Box::new(ours::Ours::start("policy")?),
         "policy-10k" => Box::new(ours::Ours::start("policy-10k")?),
+        "recorded" => Box::new(ours::Ours::start("recorded")?),
         "secret" => Box::new(ours::Ours::start("secret")?),
         "wireguard" => Box::new(encrypted::wireguard()?),
         "esp" => Box::new(encrypted::esp()?),

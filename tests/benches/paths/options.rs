@@ -28,7 +28,8 @@ pub(crate) struct Options {
     /// is our plugin on the same engines. `service` goes through a service VIP, `joined` between two routed networks,
     /// `egress` to an external host, and `docker0` to that host through Docker's bridge. These run only if listed: `netkit`
     /// (containers on netkit), `direct` (direct routing), `xdp` (`underlay_mode = "xdp"`), `hosts-xdp` (the hosts
-    /// themselves, beside that XDP program), `policy` and `policy-10k` (a network policy that allows 10 or 10 000 peers).
+    /// themselves, beside that XDP program), `policy` and `policy-10k` (a network policy that allows 10 or 10 000 peers),
+    /// and `recorded` (`overlay flows --record`).
     #[arg(long, value_delimiter = ',')]
     modes: Vec<String>,
     /// Measure only these figures: stream, stream8, rr, loaded-rr, crr, udp-rr, udp, udp-segment, cpu-gb, cpu-packets,

@@ -12,17 +12,20 @@ use std::{
 use overlay_user::{
     api::{
         access::Admins,
+        flows::FlowControl,
         policy::PolicyControl,
         runtime::RuntimeControl,
         server::{ApiError, ApiResult, Control, serve},
         socket::ApiSocket,
         socket_path,
         types::{
-            Accepted, AttachmentInfo, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd,
-            EndpointLabels, IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease,
-            Leased, NetworkCreate, NetworkInfo, NetworkLabel, NetworkUpdate, NodeInfo, NodeKey, Notes, Ping,
-            PolicyCreate, PolicyInfo, PortsPublish, PublishedCreate, PublishedInfo, Reserve, RouteCreate,
-            RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate, Status, Table,
+            Accepted, AttachmentInfo, Change, ConnectionList, ConnectionQuery, DropInfo, DroppedFrame,
+            EndpointAdd, EndpointLabels, FlowList, FlowQuery, FrameQuery, IpamFault, IpamInfo, KeyInfo,
+            KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkCreate, NetworkInfo,
+            NetworkLabel, NetworkUpdate, NodeInfo, NodeKey, Notes, Ping, PolicyCreate, PolicyInfo,
+            PortsPublish, Problem, PublishedCreate, PublishedInfo, Recording, RecordingStart, Reserve,
+            RouteCreate, RouteInfo, Row, ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate, Status,
+            Table,
         },
     },
     kernel::netns::NamespaceFds,
@@ -124,6 +127,21 @@ impl PolicyControl for StubAgent {
     }
     async fn policy_delete(&self, _: String) -> ApiResult<()> {
         Ok(())
+    }
+}
+
+impl FlowControl for StubAgent {
+    async fn flows(&self, _: FlowQuery) -> ApiResult<FlowList> {
+        refused()
+    }
+    async fn record_flows(&self, _: RecordingStart) -> ApiResult<Recording> {
+        refused()
+    }
+    async fn dropped_frames(&self, _: FrameQuery) -> ApiResult<Vec<DroppedFrame>> {
+        refused()
+    }
+    async fn node_problems(&self, _: String) -> ApiResult<Vec<Problem>> {
+        refused()
     }
 }
 

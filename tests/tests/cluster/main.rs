@@ -6,6 +6,8 @@
 mod busy;
 mod churn;
 mod death;
+mod faults;
+mod flows;
 mod full;
 mod hostile;
 mod join;

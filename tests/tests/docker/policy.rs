@@ -2,9 +2,10 @@
 
 use anyhow::{Result, ensure};
 use overlay_lab::docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, DockerLab, until};
+use serde_json::Value;
 
 use crate::{
-    cli::{is_ours, overlay, refused, rows, wait_reported},
+    cli::{binary, is_ours, overlay, refused, rows, wait_reported},
     scenario::swarm,
 };
 
@@ -140,4 +141,63 @@ fn the_proxy_reaches_the_app_and_never_the_database() -> Result<()> {
         &["docker_gwbridge"],
     )?;
     refused(failure(&["policy", "delete", "shop_db"]), &["remove the labels"])
+}
+
+#[test]
+fn the_suggested_labels_allow_the_recorded_traffic_only() -> Result<()> {
+    if !is_ours("policy::the_suggested_labels_allow_the_recorded_traffic_only") {
+        return Ok(());
+    }
+    let lab = swarm("suggest")?;
+    let manager = lab.manager()?;
+    // Without the labels, and without the proxy's scan.
+    let is_kept =
+        |line: &&str| !["deploy:", "labels:", "overlay.allow"].iter().any(|word| line.contains(word));
+    let lines = STACK
+        .lines()
+        .filter(is_kept)
+        .map(|line| if line.contains("while true") { "      - sleep 1000000" } else { line });
+    manager.stack_deploy("shop", &lines.collect::<Vec<_>>().join("\n"))?;
+    for service in ["shop_db", "shop_app", "shop_proxy"] {
+        lab.wait_tasks(service, 1)?;
+        lab.service_scale(service, 2)?;
+        lab.wait_tasks(service, 2)?;
+    }
+    wait_reaches(&lab, "proxy", "db")?;
+    // A task that a node does not know yet would be suggested by its address.
+    for host in 0..2 {
+        until("every task has its service", CONVERGE_TIMEOUT, || {
+            let endpoints = rows(lab.engine(host)?, &["endpoint", "list"])?;
+            ensure!(endpoints.iter().filter(|row| row["service"].is_string()).count() == 6, "{endpoints:?}");
+            Ok(())
+        })?;
+    }
+    let traffic = || wait_reaches(&lab, "proxy", "app").and_then(|()| wait_reaches(&lab, "app", "db"));
+    overlay(manager, &["flows", "--cluster", "--record", "1h"])?;
+    traffic()?;
+    let suggested = manager.run(&[&binary()?, "policy", "suggest"])?;
+    let services =
+        suggested.lines().filter_map(|line| line.strip_prefix("# In the service ")?.strip_suffix(':'));
+    let rules = suggested.lines().filter_map(|line| line.trim().strip_prefix("overlay.allow-from: "));
+    let labels: Vec<_> = services.zip(rules.map(|rules| rules.trim_matches('"'))).collect();
+    let expected =
+        [("shop_app", "service:shop_proxy 80"), ("shop_db", "service:shop_app 80"), ("shop_proxy", "none")];
+    ensure!(labels == expected, "{suggested}");
+
+    for (service, rules) in labels {
+        lab.service_update(service, &["--label-add", &format!("overlay.allow-from={rules}")])?;
+    }
+    for proxy in lab.tasks("shop_proxy")? {
+        until("the proxy is denied", CONVERGE_TIMEOUT, || {
+            ensure!(fetch(&lab, &proxy, "db").is_err(), "it reaches the database");
+            Ok(())
+        })?;
+    }
+    traffic()?;
+    let denied = rows(manager, &["flows", "--cluster", "--denied", "--port", "80"])?;
+    let is_of_proxy = |flow: &Value| {
+        flow["source"]["task_of"] == "shop_proxy" && flow["destination"]["task_of"] == "shop_db"
+    };
+    ensure!(!denied.is_empty() && denied.iter().all(is_of_proxy), "{denied:#?}");
+    Ok(())
 }

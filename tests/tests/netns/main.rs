@@ -5,6 +5,8 @@
 mod access;
 mod allowed_ips;
 mod anchor;
+mod capture;
+mod check;
 mod clsact;
 mod connections;
 mod connectivity;
@@ -15,6 +17,7 @@ mod egress;
 mod fail_closed;
 mod families;
 mod firewall;
+mod flows;
 mod forwarding;
 mod gateway;
 mod gso;

@@ -1,6 +1,8 @@
 //! Arguments of `overlay policy`.
 
-use clap::{ArgGroup, Args, Subcommand};
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 use super::{Named, Output};
 
@@ -26,6 +28,11 @@ pub(in crate::cli) enum Policy {
     /// Delete a policy
     #[command(after_help = "Example: overlay policy delete db")]
     Delete(Named),
+    /// Print the policies that allow the recorded connections and no others
+    #[command(
+        after_help = "Example: overlay flows --cluster --record 24h\n         overlay policy suggest --format labels"
+    )]
+    Suggest(PolicySuggest),
 }
 
 #[derive(Debug, Args)]
@@ -59,4 +66,27 @@ pub(in crate::cli) struct PolicyAdd {
     pub(in crate::cli) replace: bool,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct PolicySuggest {
+    /// Print only the policy of this container, label or service
+    #[arg(long = "for", value_name = "NAME")]
+    pub(in crate::cli) subjects: Option<String>,
+    /// Use only connections that were seen within this time, such as 24h
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub(in crate::cli) since: Option<Duration>,
+    /// How to write the policies [default: labels for Swarm services, toml with the engine file, else command]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(in crate::cli) format: Option<SuggestFormat>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(in crate::cli) enum SuggestFormat {
+    /// Service labels for a stack file
+    Labels,
+    /// `overlay policy add` commands
+    Command,
+    /// Blocks for cluster.toml
+    Toml,
 }

@@ -20,12 +20,13 @@ use rustix::{
         set_socket_send_buffer_size_force,
     },
 };
-use tokio::{net::UdpSocket, task::yield_now, time::Instant};
+use tokio::{net::UdpSocket, select, task::yield_now, time::Instant};
 
 use super::{
     counters::Counters,
     crypto::Security,
     layout,
+    queries::Queries,
     rtt::Rtts,
     session::{Core, Received},
 };
@@ -46,12 +47,18 @@ pub struct EncryptedTransport {
     security: Security,
     counters: Arc<Counters>,
     rtts: Rtts,
+    queries: Queries,
 }
 
 impl EncryptedTransport {
     /// Creates a transport with the given security mode and counters.
     pub fn new(security: Security, counters: Arc<Counters>) -> Self {
-        Self { security, counters, rtts: Rtts::default() }
+        Self { security, counters, rtts: Rtts::default(), queries: Queries::default() }
+    }
+
+    /// The queries that its sockets carry.
+    pub fn queries(&self) -> Queries {
+        self.queries.clone()
     }
 
     /// The round-trip times by peer address.
@@ -79,6 +86,7 @@ impl Transport for EncryptedTransport {
             opened: Instant::now(),
             counters: Arc::clone(&self.counters),
             rtts: self.rtts.clone(),
+            queries: self.queries.clone(),
             // One extra byte detects oversized datagrams.
             buffer: Box::new([0; layout::MAX_DATAGRAM + 1]),
             messages: VecDeque::new(),
@@ -93,6 +101,7 @@ struct EncryptedSocket {
     opened: Instant,
     counters: Arc<Counters>,
     rtts: Rtts,
+    queries: Queries,
     buffer: Box<[u8; layout::MAX_DATAGRAM + 1]>,
     /// The receive queue, with each message's source.
     messages: VecDeque<(SocketAddr, ChitchatMessage)>,
@@ -108,11 +117,7 @@ impl Socket for EncryptedSocket {
             self.counters.unsent();
             return Ok(());
         }
-        let bytes = message.serialize_to_vec();
-        for datagram in self.core.send(self.opened.elapsed(), to, &bytes) {
-            let sent = self.socket.try_send_to(&datagram, to);
-            self.count(sent);
-        }
+        self.transmit(to, &message.serialize_to_vec());
         Ok(())
     }
 
@@ -127,9 +132,12 @@ impl Socket for EncryptedSocket {
             yield_now().await;
         }
         loop {
+            self.transmit_queries();
             while self.messages.is_empty() {
-                let datagram = self.socket.recv_from(&mut *self.buffer).await;
-                self.process(datagram)?;
+                select! {
+                    datagram = self.socket.recv_from(&mut *self.buffer) => self.process(datagram)?,
+                    () = self.queries.has_outgoing() => self.transmit_queries(),
+                }
             }
             for _ in 0..BATCH {
                 match self.socket.try_recv_from(&mut *self.buffer) {
@@ -145,6 +153,19 @@ impl Socket for EncryptedSocket {
 }
 
 impl EncryptedSocket {
+    fn transmit(&mut self, to: SocketAddr, message: &[u8]) {
+        for datagram in self.core.send(self.opened.elapsed(), to, message) {
+            let sent = self.socket.try_send_to(&datagram, to);
+            self.count(sent);
+        }
+    }
+
+    fn transmit_queries(&mut self) {
+        for (to, message) in self.queries.take_outgoing() {
+            self.transmit(to, &message);
+        }
+    }
+
     /// Processes a datagram: sends the replies and queues a completed message.
     fn process(&mut self, datagram: io::Result<(usize, SocketAddr)>) -> io::Result<()> {
         let (length, from) = match datagram {
@@ -161,6 +182,7 @@ impl EncryptedSocket {
         if let Some(rtt) = rtt {
             self.rtts.add(from, rtt);
         }
+        let message = message.filter(|message| !self.queries.receive(from, message));
         if let Some(message) = message.and_then(|message| self.read(&message)) {
             if self.messages.len() == MAX_QUEUED {
                 self.messages.pop_front();

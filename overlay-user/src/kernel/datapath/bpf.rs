@@ -16,6 +16,7 @@ pub mod decoders;
 mod demand;
 mod direct;
 mod errors;
+mod events;
 mod fdb;
 mod grace;
 mod growth;
@@ -75,6 +76,7 @@ pub use self::load::BROKEN;
 pub use self::load::REFERENCE;
 pub use self::{
     connections::ConnectionTable,
+    events::{EventReader, PacketEvent},
     hooks::AttachMode,
     load::{OBJECT, TraceReader, constants},
     multicast::{SnoopReader, SnoopedFrame},

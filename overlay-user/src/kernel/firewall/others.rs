@@ -1,4 +1,4 @@
-//! Identifies the host's other firewalls that filter forwarded traffic.
+//! Identifies the host's other firewalls.
 
 use std::{collections::BTreeSet, fs};
 
@@ -15,6 +15,8 @@ const HOOK: u16 = 4;
 const HOOK_NUMBER: u16 = 1;
 /// `NF_INET_FORWARD`.
 const FORWARD: &[u8] = &[0, 0, 0, 2];
+/// `NF_INET_LOCAL_IN`.
+const INPUT: &[u8] = &[0, 0, 0, 1];
 
 /// A firewall that may drop forwarded packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +33,24 @@ pub enum OtherFirewall {
     IptablesLegacy,
     /// An nftables chain, as `FAMILY TABLE CHAIN`.
     Nftables(String),
+}
+
+/// The chains of other tables that may drop packets to the host, as `TABLE CHAIN`.
+pub fn drops_input() -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for family in [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6, NetfilterProtoFamily::Inet] {
+        for chain in batch::chains(family).unwrap_or_default() {
+            let (table, name) = (text(&chain, batch::CHAIN_TABLE), text(&chain, NAME));
+            let is_input = chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(INPUT));
+            let has_rules = || ChainId { family, table, name }.rules().is_ok_and(|rules| !rules.is_empty());
+            if is_input && !table.starts_with("overlay") && (batch::has_drop_policy(&chain) || has_rules()) {
+                found.insert(format!("{table} {name}"));
+            }
+        }
+    }
+    let legacy = fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
+    found.extend(legacy.lines().filter(|table| *table == "filter").map(|_| "iptables-legacy".to_owned()));
+    found
 }
 
 /// The firewalls for one address family. A packet must pass all of them.

@@ -36,6 +36,10 @@ impl Container {
         link_by_name(&self.0.rtnl, name).await
     }
 
+    pub(crate) async fn links(&self) -> Result<Vec<Link>, RtnlError> {
+        Ok(self.0.links().await?.into_values().collect())
+    }
+
     pub(crate) async fn interface(&self, name: &str) -> Result<Option<Interface>, RtnlError> {
         let Some(link) = self.link(name).await? else { return Ok(None) };
         let addresses = addresses(&self.0.rtnl)

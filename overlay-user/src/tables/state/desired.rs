@@ -83,7 +83,8 @@ impl State {
                     || host && published
                     || !endpoint.allowed_ips.is_empty()
                     || !endpoint.allowed_macs.is_empty();
-                let target = FdbTarget::Local { ifindex, forwards, host, published, policy: false };
+                let is_recorded = self.is_recording && !host;
+                let target = FdbTarget::Local { ifindex, forwards, host, published, policy: is_recorded };
                 fdb_entries.extend(tables.add_addresses(
                     network,
                     endpoint,
@@ -96,7 +97,7 @@ impl State {
                     endpoint,
                     ifindex,
                     host_end,
-                    [is_egress, host && published, self.may_send_direct(network, endpoint)],
+                    [is_egress, host && published, self.may_send_direct(network, endpoint), is_recorded],
                 );
                 let is_netkit = behind == PortPeer::Netkit;
                 tables.hooks.extend(is_netkit.then_some(Hook { program: Program::FromNetkit, ifindex }));
@@ -267,7 +268,7 @@ impl Tables {
         endpoint: &Endpoint,
         ifindex: Ifindex,
         host_end: Option<Ifindex>,
-        [egress, external_clients, direct]: [bool; 3],
+        [egress, external_clients, direct, is_recorded]: [bool; 4],
     ) {
         let own = endpoint.ips.iter().copied().chain([IpAddr::from(endpoint.mac.link_local())]);
         let port = Port {
@@ -279,7 +280,7 @@ impl Tables {
             external_clients,
             egress,
             direct,
-            policy: PortPolicy::default(),
+            policy: PortPolicy { is_recorded, ..PortPolicy::default() },
             host_end,
         };
         self.ports.insert(ifindex, port);

@@ -68,7 +68,7 @@ impl State {
         for (id, side) in self.ports.iter().filter(|(_, side)| !side.peer.is_host()) {
             let Some(endpoint) = cluster.endpoints.get(id) else { continue };
             let [ingress, egress] = compiler.lists(endpoint, [Direction::Ingress, Direction::Egress]);
-            ports.insert(side.ifindex, PortPolicy { ingress, egress });
+            ports.insert(side.ifindex, PortPolicy { ingress, egress, is_recorded: self.is_recording });
         }
         (compiler, ports)
     }
@@ -96,7 +96,7 @@ impl State {
                 if let Some(FdbTarget::Local { policy, .. }) =
                     tables.fdb.get_mut(&(port.vni, *mac)).map(|entry| &mut entry.target)
                 {
-                    *policy = port.policy.is_restricted();
+                    *policy = port.policy.is_tracked();
                 }
             }
         }

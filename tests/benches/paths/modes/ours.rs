@@ -20,7 +20,7 @@ pub(crate) struct Ours {
     /// The variant: `ours` uses veth, `netkit` uses netkit, `secret` an encrypted network, `service` reaches the remote
     /// container through a VIP, and `joined` puts the client in a different, routed network. `direct` uses direct
     /// routing and `xdp` the XDP program, beside which `hosts-xdp` measures the hosts themselves. `policy` and `policy-10k`
-    /// have a network policy that allows 10 and 10 000 peers.
+    /// have a network policy that allows 10 and 10 000 peers, and `recorded` records all flows.
     name: &'static str,
     /// Counters of the first host.
     counters: Counters,
@@ -85,6 +85,9 @@ impl Ours {
         }
         if name.starts_with("policy") {
             policy::check(&lab)?;
+        }
+        if name == "recorded" {
+            lab.hosts.iter().try_for_each(|host| host.query(&["flows", "--record", "1d"]).map(drop))?;
         }
         let counters = Counters::open(&lab.hosts[0].pin_dir)?;
         Ok(Self { lab, name, counters })
@@ -162,6 +165,7 @@ impl Mode for Ours {
             "service" => "; to a service with one backend",
             "joined" => "; to a routed network, through the gateway",
             "policy" | "policy-10k" => "; with a policy at both ends",
+            "recorded" => "; with a recording at both ends",
             _ => "",
         };
         format!("eth0 - {}, peer eth0{to}", self.hops())

@@ -28,7 +28,7 @@ const FIGURES: [(&str, &str); 9] = [
 ];
 
 /// The modes that are also compared with a baseline other than plain hosts.
-const COMPARISONS: [(&str, &str); 14] = [
+const COMPARISONS: [(&str, &str); 15] = [
     ("ours", "headers"),
     ("ours", "docker"),
     ("direct", "redirect"),
@@ -40,6 +40,7 @@ const COMPARISONS: [(&str, &str); 14] = [
     ("joined", "ours"),
     ("policy", "ours"),
     ("policy-10k", "ours"),
+    ("recorded", "ours"),
     ("egress", "docker0"),
     ("secret", "wireguard"),
     ("secret", "esp"),

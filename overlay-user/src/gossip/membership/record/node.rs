@@ -27,6 +27,9 @@ pub struct NodeRecord {
     /// Whether it enforces and replicates network policies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enforces_policy: bool,
+    /// Whether its agent responds to the queries of others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub answers_queries: bool,
     /// Its public keys for encrypted networks, the sending key first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wireguard: Vec<NodeKey>,
@@ -47,6 +50,7 @@ impl NodeRecord {
             keys: Vec::new(),
             answers_probes: false,
             enforces_policy: false,
+            answers_queries: false,
             wireguard: Vec::new(),
             gone: Vec::new(),
         }

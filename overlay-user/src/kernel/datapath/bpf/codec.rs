@@ -155,10 +155,10 @@ pub(super) fn port(port: &Port, slice: Slice) -> Result<map::Port, DatapathError
         map::Port::new(port.vni, &port.macs, &prefixes, ra | dhcp | external_clients | egress | direct)
             .ok_or_else(|| unsupported("a port with more MAC addresses or prefixes than a port holds"))?;
     value.slice = slice;
-    if port.policy.is_restricted() {
+    if port.policy.is_tracked() {
         let list = |id: Option<PolicyId>| id.map_or(0, |id| id.0);
         value.policy = Lists { egress: list(port.policy.egress), ingress: list(port.policy.ingress) };
-        value.flags |= map::Port::POLICY;
+        value.flags |= map::Port::POLICY | if port.policy.is_recorded { map::Port::RECORD } else { 0 };
     }
     value.host_end = port.host_end.map_or(0, |device| device.0);
     Ok(value)
@@ -177,7 +177,11 @@ pub(super) fn decode_port(port: &map::Port) -> Option<Port> {
         external_clients: port.flags & map::Port::INGRESS != 0,
         egress: port.flags & map::Port::EGRESS != 0,
         direct: port.flags & map::Port::DIRECT != 0,
-        policy: PortPolicy { ingress: list(port.policy.ingress), egress: list(port.policy.egress) },
+        policy: PortPolicy {
+            ingress: list(port.policy.ingress),
+            egress: list(port.policy.egress),
+            is_recorded: port.flags & map::Port::RECORD != 0,
+        },
         host_end: (port.host_end != 0).then_some(Ifindex(port.host_end)),
     })
 }

@@ -14,6 +14,7 @@ use std::{
 
 use aya::maps::{Array, HashMap, Map, MapData, MapInfo};
 use overlay_common::{
+    MacAddr,
     conntrack::{Progress, Seconds, Timeouts},
     map::{self, Affinity, ConnectionKey, ConntrackConfig, ConntrackUsage, PortTracking},
 };
@@ -204,6 +205,25 @@ impl ConnectionTable {
             refused,
             refused_external,
         })
+    }
+
+    /// The VIP that a port's client addressed, given the source and destination of its translated packets.
+    pub fn vip(&self, port: Ifindex, protocol: u8, [client, backend]: [SocketAddr; 2]) -> Option<SocketAddr> {
+        let key = ConnectionKey {
+            src: backend.ip().into(),
+            dst: client.ip().into(),
+            src_port: backend.port().to_be_bytes(),
+            dst_port: client.port().to_be_bytes(),
+            ifindex: port.0,
+            protocol,
+            direction: ConnectionKey::INBOUND,
+            via: MacAddr::ZERO,
+        };
+        let mut maps = self.maps();
+        let reply = Store::ALL.into_iter().find_map(|store| maps.entries(store).get(&key, 0).ok())?;
+        reply
+            .has(map::Connection::SERVICE)
+            .then(|| SocketAddr::new(reply.src.to_ip(), u16::from_be_bytes(reply.src_port)))
     }
 
     /// Visits each connection that has not expired, established ones first. A million take about a second.

@@ -77,6 +77,8 @@ pub(super) const LAYOUTS: &[Layout] = &[
         Fixed(MAX_DIRECT_PATHS),
     ),
     Layout("DROPS", MapType::PerCpuHash, size_of::<DropKey>(), 8, DROP_COUNTERS),
+    Layout("EVENTS", MapType::RingBuf, 0, 0, Fixed(map::EVENT_RING_BYTES)),
+    Layout("EVENTS_LOST", MapType::PerCpuArray, 4, 8, Fixed(1)),
     Layout("FDB", MapType::Hash, size_of::<FdbKey>(), size_of::<map::Fdb>(), grows(4096, MAX_ENDPOINTS)),
     Layout("FDB_V4", MapType::Array, 4, size_of::<map::Fdb>(), grows(1 << 17, MAX_SLOTS)),
     connections("FRAGMENTS", MapType::LruHash, Fixed(MAX_FRAGMENTED)),
@@ -148,6 +150,7 @@ impl Layout {
             "ROUTES" => abi >= 9,
             "MULTIPATH" => abi >= 14,
             "PEERS" | "RULES" | "RULE_HITS" | "DIRECT_PATHS" | "PUBLISHED" => abi >= 15,
+            "EVENTS" | "EVENTS_LOST" => abi >= 16,
             "CONFIG" | "COUNTERS" | "DROPS" | "FDB" | "MEMBERS" | "NEIGH" | "NETS" | "PORTS" | "VTEPS" => {
                 true
             }

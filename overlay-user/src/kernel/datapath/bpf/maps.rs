@@ -169,7 +169,7 @@ impl Maps {
             Op::SetPort(ifindex, port) => {
                 let slice = self.net(port.vni)?.slice;
                 put(&mut self.ports, "PORTS", ifindex.0, codec::port(port, slice)?)?;
-                if port.policy.is_restricted() { self.connections.recheck() } else { Ok(()) }
+                if port.policy.is_tracked() { self.connections.recheck() } else { Ok(()) }
             }
             Op::DelPort(ifindex) => {
                 remove(&mut self.ports, "PORTS", ifindex.0)?;

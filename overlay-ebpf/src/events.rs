@@ -1,0 +1,75 @@
+//! Reports drops and connections to the agent, with the start of their frames. It never waits for the agent.
+
+use overlay_common::{
+    DropReason,
+    map::{Event, EventRate},
+};
+
+use crate::{
+    context::Context,
+    maps::{self, EventRecord},
+    packet::Packet,
+    stage::{self, DONE, Outcome, Skb},
+};
+
+/// Reports a drop, unless `conntrack::policy` has, which knows the port and the rule.
+#[inline(always)]
+pub(crate) fn dropped(pkt: &Packet<'_>, vni: u32, reason: DropReason) {
+    if !matches!(reason, DropReason::PolicyIngress | DropReason::PolicyEgress) {
+        report(pkt.skb(), (Event::DROPPED | reason as u32).into(), vni.into(), pkt.ifindex().into());
+    }
+}
+
+/// Reports an `Event`. The arguments are the fields of its `EventHeader`.
+#[unsafe(export_name = "events_report")]
+#[inline(never)]
+pub(crate) extern "C" fn report(skb: Skb, event: u64, vni: u64, ifindex: u64) -> Outcome {
+    stage::run(skb, |pkt, Context { query, event: record, .. }| {
+        record.header.rule = query.counter;
+        queue(record, Event(event as u32), vni as u32, ifindex as u32, |record| copy_frame(&pkt, record));
+        Ok(DONE)
+    })
+}
+
+/// Drops a packet by rewriting it into an error for its sender, and counts and reports that.
+#[inline(always)]
+pub(crate) fn reject(
+    pkt: Packet<'_>,
+    record: &mut EventRecord,
+    (vni, reason): (u32, DropReason),
+    rewrite: impl FnOnce(Packet<'_>) -> Result<(), DropReason>,
+) -> Result<(), DropReason> {
+    copy_frame(&pkt, record);
+    record.header.ifindex = pkt.ifindex();
+    rewrite(pkt)?;
+    maps::count_drop(vni, reason);
+    queue(record, Event(Event::DROPPED | reason as u32), vni, record.header.ifindex, |_| {});
+    Ok(())
+}
+
+#[inline(always)]
+fn copy_frame(pkt: &Packet<'_>, record: &mut EventRecord) {
+    record.header.len = pkt.len() as u32;
+    record.len = pkt.copy_whole(&mut record.frame).unwrap_or_default();
+}
+
+/// Queues an event, or counts it as lost. `complete` runs only within the rate limit.
+#[inline(always)]
+fn queue(
+    record: &mut EventRecord,
+    event: Event,
+    vni: u32,
+    ifindex: u32,
+    complete: impl FnOnce(&mut EventRecord),
+) {
+    let header = &mut record.header;
+    (header.event, header.vni, header.ifindex) = (event, vni, ifindex);
+    let is_queued =
+        maps::admit_event(EventRate::slot(header.event, header.vni, header.ifindex), maps::seconds()) && {
+            complete(record);
+            maps::submit_event(record)
+        };
+    if !is_queued {
+        maps::count_lost_event();
+    }
+}

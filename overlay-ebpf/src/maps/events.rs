@@ -1,0 +1,54 @@
+//! The ring buffer of events, its rate limits, and the count of the events that either has refused.
+
+use aya_ebpf::{
+    helpers::{bpf_ktime_get_ns, bpf_ringbuf_output},
+    macros::map,
+    maps::{PerCpuArray, RingBuf},
+};
+use overlay_common::{
+    conntrack::Seconds,
+    map::{EVENT_FRAME_BYTES, EVENT_RATE_SLOTS, EVENT_RING_BYTES, EventHeader, EventRate},
+};
+
+#[map]
+static EVENTS: RingBuf = RingBuf::with_byte_size(EVENT_RING_BYTES, 0);
+#[map]
+static EVENTS_LOST: PerCpuArray<u64> = PerCpuArray::with_max_entries(1, 0);
+/// Not pinned: nothing in it matters after a second.
+#[map]
+static EVENT_RATES: PerCpuArray<EventRate> = PerCpuArray::with_max_entries(EVENT_RATE_SLOTS, 0);
+
+/// An event as it is queued.
+#[repr(C)]
+pub(crate) struct EventRecord {
+    pub(crate) header: EventHeader,
+    pub(crate) frame: [u8; EVENT_FRAME_BYTES],
+    /// How much of `frame` is queued.
+    pub(crate) len: usize,
+}
+
+/// Whether the rate limit in this slot admits another event.
+#[inline(always)]
+pub(crate) fn admit_event(slot: u32, now: Seconds) -> bool {
+    // SAFETY: the element is per-CPU, and TC programs do not preempt each other on a CPU.
+    EVENT_RATES.get_ptr_mut(slot).is_some_and(|rate| unsafe { &mut *rate }.admit(now))
+}
+
+/// Queues an event with the current time. Returns false if the ring buffer is full.
+#[inline(always)]
+pub(crate) fn submit_event(record: &mut EventRecord) -> bool {
+    // SAFETY: the helper takes no arguments and returns a number.
+    record.header.time_ns = unsafe { bpf_ktime_get_ns() };
+    let len = record.len.min(EVENT_FRAME_BYTES);
+    let (map, size) = ((&raw const EVENTS).cast_mut().cast(), (size_of::<EventHeader>() + len) as u64);
+    // SAFETY: the map is a ring buffer, and the record is at least `size` bytes long.
+    unsafe { bpf_ringbuf_output(map, core::ptr::from_mut(record).cast(), size, 0) == 0 }
+}
+
+#[inline(always)]
+pub(crate) fn count_lost_event() {
+    if let Some(count) = EVENTS_LOST.get_ptr_mut(0) {
+        // SAFETY: as in `admit_event`.
+        unsafe { *count += 1 };
+    }
+}

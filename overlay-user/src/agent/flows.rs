@@ -1,0 +1,270 @@
+//! Turns the events of the programs into the history of flows, and times the recording of allowed connections.
+
+mod frames;
+mod names;
+
+use std::{
+    future::Future,
+    net::{IpAddr, SocketAddr},
+    time::{Duration, Instant},
+};
+
+use overlay_common::{DropReason, map::Event};
+use tokio::time::sleep;
+
+use self::{
+    frames::Frames,
+    names::{Names, RuleNames},
+};
+use super::clock::unix_time;
+use crate::{
+    api::types::{Flow, FlowList, FlowVerdict, Recording, RecordingStart},
+    cluster::EndpointId,
+    flows::{
+        history::History,
+        packet::{Packet, Protocol},
+    },
+    kernel::datapath::bpf::{ConnectionTable, EventReader, PacketEvent},
+    tables::{Ifindex, Tables, policy::PolicyId, state::State},
+};
+
+/// Maximum number of events per turn at the agent's lock.
+const MAX_BATCH: usize = 512;
+/// The least pause between two batches.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+/// A pause is at least this many times as long as its batch took, which bounds the CPU time that a flood gets.
+const PAUSE_FACTOR: u32 = 9;
+
+/// Feeds batches of events to `handle` forever. `handle` returns how long it worked.
+pub(super) async fn run<F: Future<Output = Duration>>(
+    reader: EventReader,
+    handle: impl Fn(Vec<PacketEvent>) -> F,
+) {
+    let mut reader = match reader.into_async() {
+        Ok(reader) => reader,
+        Err(error) => return tracing::error!(%error, "cannot read the events; `overlay flows` stays empty"),
+    };
+    while let Ok(mut ready) = reader.readable_mut().await {
+        let batch: Vec<_> = ready.get_inner_mut().take(MAX_BATCH).collect();
+        if batch.len() < MAX_BATCH {
+            ready.clear_ready();
+        }
+        let took = handle(batch).await;
+        sleep((took * PAUSE_FACTOR).max(MIN_PAUSE)).await;
+    }
+}
+
+/// The flows that compete for room: those of one device, verdict and reason.
+type Group = (Ifindex, FlowVerdict, Option<DropReason>);
+
+/// What tells the flows of a group apart.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    vni: u32,
+    protocol: Protocol,
+    ips: Option<[IpAddr; 2]>,
+    port: Option<u16>,
+    vip: Option<SocketAddr>,
+    vtep: Option<IpAddr>,
+    rule: Option<PolicyId>,
+    is_from_own_node: bool,
+    /// A container that gets another's address starts new flows.
+    names: [Option<String>; 2],
+}
+
+/// This node's flows.
+pub(super) struct Flows {
+    history: History<Group, Key>,
+    pub(super) frames: Frames,
+    rules: RuleNames,
+    vxlan_port: u16,
+    /// The start and the end of the current recording.
+    recording: Option<(Instant, Instant)>,
+    /// The length of the earlier recordings.
+    recorded: Duration,
+}
+
+impl Flows {
+    pub(super) fn new(vxlan_port: u16) -> Self {
+        // No agent handles a million events per second, so the next one's cursors are greater.
+        let history = History::new(unix_time() * 1_000_000);
+        Self {
+            history,
+            frames: Frames::default(),
+            rules: RuleNames::default(),
+            vxlan_port,
+            recording: None,
+            recorded: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        events: &[PacketEvent],
+        state: &State,
+        installed: &Tables,
+        table: &ConnectionTable,
+    ) {
+        let Some(cluster) = state.cluster() else { return };
+        let names = Names::new(cluster, installed);
+        for event in events {
+            self.add_one(event, state, &names, table);
+        }
+    }
+
+    fn add_one(&mut self, found: &PacketEvent, state: &State, names: &Names<'_>, table: &ConnectionTable) {
+        let (event, ifindex) = (found.header.event, Ifindex(found.header.ifindex));
+        let ((verdict, reason), time) = (verdict(event), found.time.as_secs());
+        let port = names.port(ifindex);
+        // A container's own tunnel is not ours to look into.
+        let packet = Packet::read(&found.frame, port.is_none().then_some(self.vxlan_port));
+        if is_routine(&packet, verdict, reason) {
+            return;
+        }
+        let packet = if event.has(Event::REPLY) { packet.reversed() } else { packet };
+        let vni = port.filter(|_| found.header.vni == 0).map_or(found.header.vni, |port| port.vni.get());
+        let mut ends = [0, 1].map(|end| packet.ips.and_then(|ips| names.endpoint(vni, ips[end])));
+        let bound = |end: &Option<(&EndpointId, _)>| end.and_then(|(id, _)| state.bound(id));
+        let is_tracked = |port| names.port(port).is_some_and(|port| port.policy.is_tracked());
+        if verdict == FlowVerdict::Allowed
+            && !event.has(Event::INGRESS)
+            && bound(&ends[1]).is_some_and(is_tracked)
+        {
+            // The server's port reports the connection too, with the final verdict.
+            return;
+        }
+        if !event.has(Event::POLICY) && port.is_some_and(|port| port.host_end.is_none()) {
+            // The sender may have forged its address.
+            ends[0] = names.endpoint_behind(ifindex);
+        }
+        let sockets =
+            packet.ips.zip(packet.ports).map(|(ips, ports)| [0, 1].map(|end| (ips[end], ports[end]).into()));
+        let vip = match (bound(&ends[0]), packet.protocol, sockets) {
+            _ if reason == Some(DropReason::NoBackend) => sockets.map(|[_, vip]| vip),
+            (Some(client), Protocol::Ip(number), Some(sockets)) if event.has(Event::POLICY) => {
+                table.vip(client, number, sockets)
+            }
+            _ => None,
+        };
+        let key = Key {
+            vni,
+            protocol: packet.protocol,
+            ips: packet.ips,
+            port: packet.ports.map(|[_, port]| port),
+            vip,
+            vtep: packet.vtep,
+            rule: (event.has(Event::POLICY) && reason.is_some()).then_some(PolicyId(found.header.rule)),
+            is_from_own_node: event.has(Event::OWN_NODE),
+            names: ends.map(|end| end.and_then(|(_, endpoint)| endpoint.name.clone())),
+        };
+        let (rule, key) = (key.rule, ((ifindex, verdict, reason), key));
+        if event.has(Event::KNOWN) && verdict != FlowVerdict::Dropped && self.history.contains(&key) {
+            return;
+        }
+        let flow = self.history.touch(key, |id| {
+            let (policy, rule) = rule.and_then(|rule| self.rules.find(rule, names.cluster)).unzip();
+            let peer = |end: usize| {
+                names.peer(ends[end], packet.ips.map(|ips| ips[end]), packet.ports.map(|ports| ports[end]))
+            };
+            Flow {
+                id,
+                node: state.node_name().to_owned(),
+                network: names.network(vni),
+                protocol: packet.protocol.to_string(),
+                source: peer(0),
+                destination: peer(1),
+                service: vip.and_then(|vip| names.service(vni, vip)),
+                vtep: packet.vtep,
+                verdict,
+                reason: reason.map(|reason| reason.name().to_owned()),
+                policy,
+                rule: rule.flatten(),
+                from_own_node: event.has(Event::OWN_NODE),
+                count: 0,
+                first_seen: time,
+                last_seen: time,
+            }
+        });
+        (flow.count, flow.last_seen) = (flow.count + 1, time);
+        flow.source.port = packet.ports.map(|[port, _]| port);
+        if verdict == FlowVerdict::Dropped {
+            self.frames.add(found, flow);
+        }
+    }
+
+    /// The flows after a cursor, for as long as they fit. `lost` is the programs' count of lost events.
+    pub(super) fn list(&self, after: u64, lost: u64, mut fits: impl FnMut(&Flow) -> bool) -> FlowList {
+        let all = self.history.after(after);
+        let page = &all[..all.iter().take_while(|(_, flow)| fits(flow)).count()];
+        let more = page.len() < all.len();
+        FlowList {
+            flows: page.iter().map(|(_, flow)| flow.clone()).collect(),
+            cursor: page.last().filter(|_| more).map_or(self.history.cursor(), |(cursor, _)| *cursor),
+            more,
+            lost,
+            evicted: self.history.evicted(),
+            recording: self.recording(Instant::now()),
+        }
+    }
+
+    pub(super) fn record(&mut self, start: &RecordingStart, now: Instant) {
+        let end = now + Duration::from_secs(start.seconds.min(RecordingStart::MAX_SECONDS));
+        let (since, before) = self.recording.unwrap_or((now, now));
+        self.recording = Some((since, if start.at_least { end.max(before) } else { end }));
+    }
+
+    /// Ends the recording if its time is over, and returns whether it goes on.
+    pub(super) fn check_recording(&mut self, now: Instant) -> bool {
+        if let Some((since, _)) = self.recording.take_if(|(_, end)| *end <= now) {
+            self.recorded += now - since;
+        }
+        self.recording.is_some()
+    }
+
+    pub(super) fn recording(&self, now: Instant) -> Recording {
+        let (since, end) = self.recording.unwrap_or((now, now));
+        Recording {
+            remaining_seconds: end.saturating_duration_since(now).as_millis().div_ceil(1000) as u64,
+            recorded_seconds: (self.recorded + (now - since)).as_secs(),
+        }
+    }
+}
+
+fn verdict(event: Event) -> (FlowVerdict, Option<DropReason>) {
+    let reason = DropReason::from_index(event.reason());
+    if event.has(Event::DROPPED) {
+        (FlowVerdict::Dropped, reason)
+    } else if event.has(Event::AUDITED) {
+        (FlowVerdict::Audited, reason)
+    } else {
+        (FlowVerdict::Allowed, None)
+    }
+}
+
+/// Whether every healthy container causes this event, or it only accompanies an allowed flow.
+fn is_routine(packet: &Packet, verdict: FlowVerdict, reason: Option<DropReason>) -> bool {
+    // Router solicitations, MLD and IGMP have no listener in most networks.
+    let is_link_control =
+        packet.is_related || packet.protocol == Protocol::Ip(overlay_common::header::protocol::IGMP);
+    reason == Some(DropReason::OwnNeigh)
+        || matches!(reason, Some(DropReason::Bum | DropReason::NoListener)) && is_link_control
+        || verdict == FlowVerdict::Allowed && (packet.is_related || packet.ips.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_does_not_shorten_a_recording() {
+        let (mut flows, start) = (Flows::new(4789), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        flows.record(&RecordingStart { seconds: 60, at_least: false, node: None }, at(0));
+        flows.record(&RecordingStart { seconds: 10, at_least: true, node: None }, at(5));
+        assert!(flows.check_recording(at(20)));
+        assert_eq!(flows.recording(at(20)), Recording { remaining_seconds: 40, recorded_seconds: 20 });
+        flows.record(&RecordingStart { seconds: 0, at_least: false, node: None }, at(30));
+        assert!(!flows.check_recording(at(30)));
+        assert_eq!(flows.recording(at(90)), Recording { remaining_seconds: 0, recorded_seconds: 30 });
+    }
+}

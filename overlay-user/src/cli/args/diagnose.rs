@@ -1,0 +1,59 @@
+//! Arguments of `overlay explain`, `check` and `capture`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+
+use super::Output;
+use crate::kernel::traffic::Probe;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Explain {
+    /// A container on this node, by its name, endpoint ID, address or Swarm service
+    pub(in crate::cli) from: String,
+    /// A container, a service or an address
+    pub(in crate::cli) to: String,
+    /// N, N/tcp, N/udp or icmp
+    #[arg(default_value = "icmp", value_parser = probe)]
+    pub(in crate::cli) port: Probe,
+    #[command(flatten)]
+    pub(in crate::cli) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Check {
+    /// Also write what a bug report needs to this file, as JSON without keys or packet contents
+    #[arg(long, value_name = "FILE")]
+    pub(in crate::cli) bundle: Option<PathBuf>,
+    #[command(flatten)]
+    pub(in crate::cli) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Capture {
+    /// A container on this node, by its name, endpoint ID or address
+    pub(in crate::cli) name: String,
+    /// Write to this file instead of standard output
+    #[arg(short, long, value_name = "FILE")]
+    pub(in crate::cli) write: Option<PathBuf>,
+    /// Capture only dropped packets
+    #[arg(long)]
+    pub(in crate::cli) dropped: bool,
+    /// Stop after N packets
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(in crate::cli) count: Option<u64>,
+    /// Stop after this time, such as 30s
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub(in crate::cli) duration: Option<Duration>,
+}
+
+fn probe(text: &str) -> Result<Probe, String> {
+    let text = text.to_ascii_lowercase();
+    let (port, protocol) = text.split_once('/').unwrap_or((&text, "tcp"));
+    match (port.parse(), protocol) {
+        _ if text == "icmp" => Ok(Probe::Echo),
+        (Ok(port @ 1..), "tcp") => Ok(Probe::Tcp(port)),
+        (Ok(port @ 1..), "udp") => Ok(Probe::Udp(port)),
+        _ => Err("write it like 5432, 53/udp or icmp".to_owned()),
+    }
+}

@@ -1,0 +1,80 @@
+//! `overlay check`.
+
+mod bundle;
+mod cluster;
+mod host;
+
+use anyhow::Result;
+use serde::Serialize;
+
+use super::{args::Check, table::table};
+use crate::{
+    api::{
+        client::{Client, ClientError},
+        types::Status,
+    },
+    paths::Paths,
+};
+
+/// The result of one check.
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    check: String,
+    result: Verdict,
+    /// The problem code, if `overlay status` has one for it.
+    code: Option<String>,
+    /// What is wrong or unknown, and what to do.
+    message: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Verdict {
+    Ok,
+    Failed,
+    Unknown,
+}
+
+impl Finding {
+    fn new(check: impl Into<String>, result: Result<()>) -> Self {
+        let message = result.err().map(|error| format!("{error:#}"));
+        let result = if message.is_some() { Verdict::Failed } else { Verdict::Ok };
+        Self { check: check.into(), result, code: None, message }
+    }
+
+    fn unknown(check: impl Into<String>, message: String) -> Self {
+        Self { check: check.into(), result: Verdict::Unknown, code: None, message: Some(message) }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.result == Verdict::Failed
+    }
+}
+
+pub(super) async fn run(paths: &Paths, client: &Client, args: &Check) -> Result<Vec<Finding>> {
+    let findings = match client.get::<Status>("/v1/status").await {
+        Ok(status) => cluster::check(client, &status).await?,
+        Err(ClientError::NotRunning(_)) => host::check(paths).await,
+        Err(error) => vec![Finding::new("agent", Err(error.into()))],
+    };
+    if let Some(path) = &args.bundle {
+        bundle::write(client, &findings, path).await?;
+    }
+    Ok(findings)
+}
+
+pub(super) fn to_text(findings: &[Finding]) -> String {
+    let rows = findings.iter().map(|finding| {
+        let result = match finding.result {
+            Verdict::Ok => "ok",
+            Verdict::Failed => "FAILED",
+            Verdict::Unknown => "unknown",
+        };
+        [
+            finding.check.clone(),
+            result.to_owned(),
+            finding.message.as_deref().unwrap_or_default().replace('\n', " "),
+        ]
+    });
+    table(["CHECK", "RESULT", "DETAILS"], rows, "nothing was checked")
+}

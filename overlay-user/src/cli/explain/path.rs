@@ -1,0 +1,195 @@
+//! Resolves the two names of `overlay explain`.
+
+use std::net::IpAddr;
+
+use anyhow::{Context as _, Result};
+use ipnet::IpNet;
+
+use crate::{
+    api::{
+        client::Client,
+        types::{EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, RouteInfo, ServiceInfo},
+    },
+    cli::container::{self, addresses},
+    kernel::traffic::Probe,
+    util::words::quoted,
+};
+
+/// The objects of the cluster.
+pub(super) struct Directory {
+    pub(super) endpoints: Vec<EndpointInfo>,
+    pub(super) services: Vec<ServiceInfo>,
+    pub(super) networks: Vec<NetworkInfo>,
+    pub(super) routes: Vec<RouteInfo>,
+    /// The names of the nodes whose endpoints are withdrawn.
+    pub(super) dead_nodes: Vec<String>,
+}
+
+/// Where a probe is to go.
+pub(super) struct Path {
+    pub(super) from: EndpointInfo,
+    /// The sender's network.
+    pub(super) network: NetworkInfo,
+    /// The name of the destination.
+    pub(super) to: String,
+    pub(super) address: IpAddr,
+    pub(super) probe: Probe,
+    /// The destination's endpoint, or those behind its VIP.
+    pub(super) servers: Vec<EndpointInfo>,
+    pub(super) service: Option<ServiceInfo>,
+    /// The destination's network, if the sender's has no route to it.
+    pub(super) unrouted: Option<NetworkInfo>,
+}
+
+impl Directory {
+    pub(super) async fn fetch(client: &Client) -> Result<Self> {
+        let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
+        Ok(Self {
+            dead_nodes: nodes
+                .into_iter()
+                .filter(|node| node.state == NodeState::Dead)
+                .map(|node| node.name)
+                .collect(),
+            endpoints: client.get("/v1/endpoints").await?,
+            services: client.get("/v1/services").await?,
+            networks: client.get("/v1/networks").await?,
+            routes: client.get("/v1/routes").await?,
+        })
+    }
+
+    /// Whether a name, or an address in one of the networks, belongs to no endpoint or service.
+    pub(super) fn lacks(&self, text: &str) -> bool {
+        let is_outside =
+            text.parse().is_ok_and(|ip| !self.networks.iter().any(|network| contains(network, ip)));
+        !is_outside
+            && container::matching(&self.endpoints, text).is_empty()
+            && !self.services.iter().any(|service| is_named(service, text))
+    }
+
+    fn network(&self, name: &str) -> Result<NetworkInfo> {
+        let found = self.networks.iter().find(|network| network.name == name);
+        found.cloned().with_context(|| format!("there is no network {}; see `overlay status`", quoted(name)))
+    }
+
+    /// 0 within a network, 1 between routed networks, and else 2.
+    fn distance(&self, from: &str, to: &str) -> u8 {
+        let is_between = |route: &RouteInfo| {
+            route.why.is_none() && [from, to].iter().all(|end| route.networks.iter().any(|name| name == end))
+        };
+        if from == to { 0 } else { 2 - u8::from(self.routes.iter().any(is_between)) }
+    }
+
+    /// A container may be in several networks, and so may a name. The closest pair is taken, and a service before its tasks.
+    pub(super) fn path(&self, from: &str, to: &str, probe: Probe) -> Result<Path> {
+        let clients = container::local(&self.endpoints, from)?;
+        let is_one = |all: &[&EndpointInfo]| {
+            all.iter().all(|other| {
+                other.name == all[0].name || other.service.is_some() && other.service == all[0].service
+            })
+        };
+        if !is_one(&clients) {
+            return Err(container::ambiguous(from, &clients));
+        }
+        let services = self.services.iter().filter(|service| is_named(service, to)).filter_map(|service| {
+            Some((&service.network, service.vips.first()?.as_str(), Some(service), None))
+        });
+        let endpoints = container::matching(&self.endpoints, to).into_iter();
+        let endpoints = endpoints.filter_map(|endpoint| {
+            Some((&endpoint.network, addresses(endpoint).next()?, None, Some(endpoint)))
+        });
+        let pairs =
+            services.chain(endpoints).flat_map(|target| clients.iter().map(move |client| (*client, target)));
+        let closest = pairs.min_by_key(|(client, (network, ..))| self.distance(&client.network, network));
+        let literal = to.parse::<IpAddr>().ok();
+        // An address of an unrouted network means something else to the sender.
+        let closest = closest.filter(|(client, (network, ..))| {
+            literal.is_none() || self.distance(&client.network, network) < 2
+        });
+        let Some((client, (network, address, service, endpoint))) = closest else {
+            let names = self
+                .endpoints
+                .iter()
+                .flat_map(container::names)
+                .chain(self.services.iter().map(|service| service.name.as_str()));
+            return self.to_address(
+                &clients,
+                literal.ok_or_else(|| container::unknown("container or service", to, names))?,
+                probe,
+            );
+        };
+        let is_backend = |endpoint: &&EndpointInfo| {
+            service.is_some_and(|service| {
+                service.backends.iter().any(|backend| backend.endpoint.as_ref() == Some(&endpoint.id))
+            })
+        };
+        Ok(Path {
+            from: client.clone(),
+            network: self.network(&client.network)?,
+            to: endpoint.map_or(to, container::name).to_owned(),
+            address: literal.map_or_else(|| address.parse(), Ok)?,
+            probe,
+            servers: endpoint.into_iter().chain(self.endpoints.iter().filter(is_backend)).cloned().collect(),
+            service: service.cloned(),
+            unrouted: (self.distance(&client.network, network) == 2)
+                .then(|| self.network(network))
+                .transpose()?,
+        })
+    }
+
+    /// The path to an address that no endpoint or service has.
+    fn to_address(&self, clients: &[&EndpointInfo], address: IpAddr, probe: Probe) -> Result<Path> {
+        let all = clients
+            .iter()
+            .map(|client| Ok((*client, self.network(&client.network)?)))
+            .collect::<Result<Vec<_>>>()?;
+        let best = all.into_iter().max_by_key(|(_, network)| (contains(network, address), network.egress));
+        let (client, network) = best.context("the container has no endpoint")?;
+        let (to, servers) = (address.to_string(), Vec::new());
+        Ok(Path { from: client.clone(), network, to, address, probe, servers, service: None, unrouted: None })
+    }
+}
+
+fn is_named(service: &ServiceInfo, text: &str) -> bool {
+    service.name == text || service.id == text || service.vips.iter().any(|vip| vip == text)
+}
+
+/// Whether an address is in a subnet of a network.
+pub(super) fn contains(network: &NetworkInfo, address: IpAddr) -> bool {
+    network.subnets.iter().any(|subnet| subnet.parse::<IpNet>().is_ok_and(|subnet| subnet.contains(&address)))
+}
+
+impl Path {
+    /// Whether a flow is the probe's, or that of a packet which the probe depends on.
+    pub(super) fn has(&self, flow: &Flow) -> bool {
+        let is_client = |endpoint: &Option<String>, ip: Option<IpAddr>| {
+            // Another node knows no endpoint of a pod.
+            endpoint.as_ref().map_or_else(
+                || ip.is_some_and(|ip| addresses(&self.from).any(|own| own == ip.to_string())),
+                |id| *id == self.from.id,
+            )
+        };
+        let is_server = |endpoint: &Option<String>, ip| {
+            ip == Some(self.address)
+                || self.servers.iter().any(|server| endpoint.as_ref() == Some(&server.id))
+        };
+        let (source, destination) = (&flow.source, &flow.destination);
+        let is_through_service =
+            self.service.as_ref().is_some_and(|service| flow.service.as_ref() == Some(&service.name));
+        let is_request = is_client(&source.endpoint, source.ip)
+            && (is_through_service || is_server(&destination.endpoint, destination.ip));
+        let has_port = self.service.is_some() || destination.port == self.probe.port();
+        if is_request && flow.protocol == self.probe.protocol() && has_port {
+            return true;
+        }
+        let reason = flow.reason.as_deref().filter(|_| flow.verdict == FlowVerdict::Dropped);
+        let is_reply =
+            is_server(&source.endpoint, source.ip) && is_client(&destination.endpoint, destination.ip);
+        let is_solicitation =
+            self.address.is_ipv6() && flow.protocol == "icmp" && is_client(&source.endpoint, source.ip);
+        match reason {
+            // Those belong to other connections.
+            None | Some("policy_ingress" | "policy_egress") => false,
+            Some(_) => is_reply || is_request && flow.protocol == "arp" || is_solicitation,
+        }
+    }
+}

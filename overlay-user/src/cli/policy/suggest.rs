@@ -1,0 +1,127 @@
+//! `overlay policy suggest`.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Result, ensure};
+use humantime::format_duration;
+
+use crate::{
+    api::{client::Client, types::Status},
+    cli::{
+        args::{PolicySuggest, SuggestFormat},
+        container::unknown,
+        flows::{self, Node, Nodes},
+        table::sanitize,
+    },
+    cluster::{policy::PolicyText, policy_block},
+    flows::suggest::policies,
+    util::words::list,
+};
+
+pub(super) async fn run(client: &Client, args: &PolicySuggest) -> Result<String> {
+    let status: Status = client.get("/v1/status").await?;
+    ensure!(
+        status.source.engine != "kubernetes",
+        "NetworkPolicies cannot be suggested; `overlay flows` lists the connections to write one from"
+    );
+    let mut nodes = Nodes::new(client, status.gossip.is_some()).await?;
+    let mut seen = nodes.flows(client).await?;
+    seen.retain(|flow| flows::is_within(flow, args.since));
+    let has_tasks = seen.iter().any(|flow| flow.destination.task_of.is_some());
+    let format = args.format.unwrap_or(match status.source.engine.as_str() {
+        _ if has_tasks => SuggestFormat::Labels,
+        "file" => SuggestFormat::Toml,
+        _ => SuggestFormat::Command,
+    });
+    let mut all = policies(&seen, format == SuggestFormat::Labels);
+    ensure!(
+        !all.is_empty(),
+        "no connection of a named container has been recorded; run `overlay flows --cluster --record 1h`, and use the application"
+    );
+    if format == SuggestFormat::Labels {
+        all.retain(|policy| policy.subjects.starts_with("service:"));
+        ensure!(!all.is_empty(), "only Swarm services take labels, and none was seen; use --format command");
+    }
+    if let Some(wanted) = &args.subjects {
+        let is_wanted = |policy: &PolicyText| policy.subjects == *wanted || name(policy) == wanted;
+        ensure!(
+            all.iter().any(is_wanted),
+            unknown("recorded container or service", wanted, all.iter().map(name))
+        );
+        all.retain(is_wanted);
+    }
+    Ok(coverage(&nodes) + &write(&all, format))
+}
+
+/// The name in a policy's selector.
+fn name(policy: &PolicyText) -> &str {
+    policy.subjects.split_once(':').map_or(&policy.subjects, |(_, name)| name)
+}
+
+/// Comments on what the recording has covered.
+fn coverage(nodes: &Nodes) -> String {
+    let length =
+        |node: &Node| Some(node.last.as_ref()?.recording.recorded_seconds).filter(|seconds| *seconds > 0);
+    let recorded = nodes.asked.iter().filter_map(|node| {
+        Some(format!("{} ({})", node.name, format_duration(Duration::from_secs(length(node)?))))
+    });
+    let unrecorded = nodes.asked.iter().filter(|node| length(node).is_none()).map(|node| &node.name);
+    let missing = list(unrecorded.chain(&nodes.others));
+    let mut lines = vec!["Try it in audit mode first.".to_owned()];
+    lines.extend(
+        Some(list(recorded)).filter(|nodes| !nodes.is_empty()).map(|nodes| format!("Recorded on {nodes}.")),
+    );
+    lines.extend(
+        (!missing.is_empty()).then(|| format!("Connections to the containers on {missing} are missing.")),
+    );
+    lines.extend(flows::losses(nodes).map(|losses| format!("Some {losses}.")));
+    lines.iter().map(|line| format!("# {}\n", sanitize(line))).collect::<Vec<_>>().concat()
+}
+
+/// Names, addresses and ports have no character that a shell or YAML would interpret between quotes.
+fn write(all: &[PolicyText], format: SuggestFormat) -> String {
+    let mut taken = BTreeSet::new();
+    let one = |policy: &PolicyText| {
+        let (network, subjects, rules) =
+            (&policy.network, &policy.subjects, policy.allow_from.as_deref().unwrap_or_default());
+        // A policy's name has no dot, and is unique in the cluster.
+        let base = name(policy).replace('.', "-");
+        let mut candidates = [base.clone()].into_iter().chain((2..).map(|number| format!("{base}-{number}")));
+        let unique = candidates.find(|candidate| taken.insert(candidate.clone())).unwrap_or_default();
+        match format {
+            SuggestFormat::Labels => {
+                format!(
+                    "\n# In the service {}:\ndeploy:\n  labels:\n    overlay.allow-from: \"{rules}\"\n",
+                    name(policy)
+                )
+            }
+            SuggestFormat::Command => {
+                format!(
+                    "overlay policy add {unique} --network {network} --for {subjects} --allow-from '{rules}'\n"
+                )
+            }
+            SuggestFormat::Toml => format!("\n{}", policy_block(&unique, policy)),
+        }
+    };
+    all.iter().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_names_are_valid_and_unique() {
+        let policy = |network: &str| PolicyText {
+            network: network.into(),
+            subjects: "endpoint:db.1".into(),
+            allow_from: Some("none".into()),
+            ..PolicyText::default()
+        };
+        assert_eq!(
+            write(&["blue", "red"].map(policy), SuggestFormat::Command),
+            "overlay policy add db-1 --network blue --for endpoint:db.1 --allow-from 'none'\n\
+             overlay policy add db-1-2 --network red --for endpoint:db.1 --allow-from 'none'\n"
+        );
+    }
+}

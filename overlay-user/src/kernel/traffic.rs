@@ -1,0 +1,180 @@
+//! Sends a probe or taps an interface, in the network namespace of the calling thread.
+
+use std::{
+    fmt,
+    io::{self, ErrorKind},
+    net::{IpAddr, SocketAddr, TcpStream, UdpSocket},
+    os::fd::{AsRawFd as _, OwnedFd},
+    time::{Duration, Instant},
+};
+
+use etherparse::{IcmpEchoHeader, Icmpv4Header, Icmpv4Type};
+use nix::{
+    ifaddrs::getifaddrs,
+    sys::socket::{self, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom},
+};
+use overlay_common::icmp;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, sockopt};
+
+/// How long a probe waits for its reply: enough for one retransmission of a SYN.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+/// The receive buffer of a tap.
+const TAP_BUFFER: usize = 16 << 20;
+
+/// What is sent to find out whether a destination replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Probe {
+    /// A ping.
+    Echo,
+    /// A connection to this port, which is closed at once.
+    Tcp(u16),
+    /// An empty datagram to this port.
+    Udp(u16),
+}
+
+/// What the sender of a probe sees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Replied,
+    /// A RST or "port unreachable".
+    Refused,
+    #[default]
+    Silent,
+    /// "Host unreachable", from its own routes or from a router.
+    Unreachable,
+    /// Its namespace has no route.
+    NoRoute,
+    /// Its namespace's own firewall has dropped it.
+    Filtered,
+}
+
+impl Probe {
+    pub(crate) const fn port(self) -> Option<u16> {
+        match self {
+            Self::Echo => None,
+            Self::Tcp(port) | Self::Udp(port) => Some(port),
+        }
+    }
+
+    pub(crate) const fn protocol(self) -> &'static str {
+        match self {
+            Self::Echo => "icmp",
+            Self::Tcp(_) => "tcp",
+            Self::Udp(_) => "udp",
+        }
+    }
+
+    /// Sends it and waits for the reply.
+    pub(crate) fn send(self, to: IpAddr) -> io::Result<Outcome> {
+        let result = match self {
+            Self::Tcp(port) => TcpStream::connect_timeout(&(to, port).into(), TIMEOUT).map(drop),
+            Self::Udp(port) => {
+                exchange(&datagram_socket(to, SocketType::DGRAM)?, (to, port).into(), &[], |_| true)
+            }
+            Self::Echo => ping(&datagram_socket(to, SocketType::RAW)?, to),
+        };
+        let Err(error) = result else { return Ok(Outcome::Replied) };
+        #[expect(clippy::wildcard_enum_match_arm, reason = "ErrorKind is not exhaustive")]
+        match error.kind() {
+            ErrorKind::ConnectionRefused => Ok(Outcome::Refused),
+            ErrorKind::TimedOut | ErrorKind::WouldBlock => Ok(Outcome::Silent),
+            ErrorKind::HostUnreachable => Ok(Outcome::Unreachable),
+            // A blackhole route.
+            ErrorKind::InvalidInput => Ok(Outcome::NoRoute),
+            ErrorKind::NetworkUnreachable | ErrorKind::NetworkDown | ErrorKind::AddrNotAvailable => {
+                Ok(Outcome::NoRoute)
+            }
+            ErrorKind::PermissionDenied => Ok(Outcome::Filtered),
+            _ => Err(error),
+        }
+    }
+}
+
+impl fmt::Display for Probe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.port() {
+            Some(port) => write!(f, "{port}/{}", self.protocol()),
+            None => f.write_str(self.protocol()),
+        }
+    }
+}
+
+/// A UDP socket, or a raw one for ICMP.
+fn datagram_socket(to: IpAddr, kind: SocketType) -> io::Result<UdpSocket> {
+    let (family, icmp) = if to.is_ipv4() {
+        (AddressFamily::INET, ipproto::ICMP)
+    } else {
+        (AddressFamily::INET6, ipproto::ICMPV6)
+    };
+    Ok(socket_with(family, kind, SocketFlags::CLOEXEC, (kind == SocketType::RAW).then_some(icmp))?.into())
+}
+
+fn ping(socket: &UdpSocket, to: IpAddr) -> io::Result<()> {
+    let echo = IcmpEchoHeader { id: std::process::id() as u16, seq: 1 };
+    let mut request = Icmpv4Header::with_checksum(Icmpv4Type::EchoRequest(echo), &[]).to_bytes().to_vec();
+    if to.is_ipv6() {
+        // The kernel computes the checksum.
+        request[..4].copy_from_slice(&[icmp::ECHO_V6, 0, 0, 0]);
+    }
+    // A raw IPv4 socket also returns the IP header, so the message is at the end.
+    let is_reply = |packet: &[u8]| {
+        packet
+            .last_chunk::<8>()
+            .is_some_and(|message| message[0] != request[0] && message[4..] == request[4..])
+    };
+    exchange(socket, (to, 0).into(), &request, is_reply)
+}
+
+fn exchange(
+    socket: &UdpSocket,
+    to: SocketAddr,
+    request: &[u8],
+    is_reply: impl Fn(&[u8]) -> bool,
+) -> io::Result<()> {
+    socket.connect(to)?;
+    socket.send(request)?;
+    let (start, mut reply) = (Instant::now(), [0; 128]);
+    while let Some(left) = TIMEOUT.checked_sub(start.elapsed()).filter(|left| !left.is_zero()) {
+        socket.set_read_timeout(Some(left))?;
+        let length = socket.recv(&mut reply)?;
+        if is_reply(&reply[..length]) {
+            return Ok(());
+        }
+    }
+    Err(ErrorKind::TimedOut.into())
+}
+
+/// A packet socket on one interface.
+pub(crate) struct Tap {
+    socket: OwnedFd,
+    ifindex: usize,
+}
+
+impl Tap {
+    pub(crate) fn open(ifname: &str) -> io::Result<Self> {
+        let mut own = getifaddrs()?.filter(|found| found.interface_name == ifname);
+        let address =
+            own.find_map(|found| found.address?.as_link_addr().copied()).ok_or(ErrorKind::NotFound)?;
+        let socket = socket::socket(
+            socket::AddressFamily::Packet,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            SockProtocol::EthAll,
+        )?;
+        sockopt::set_socket_recv_buffer_size_force(&socket, TAP_BUFFER)?;
+        socket::bind(socket.as_raw_fd(), &address)?;
+        Ok(Self { socket, ifindex: address.ifindex() })
+    }
+
+    /// Waits for a frame. Returns its length, and whether the interface has sent it.
+    pub(crate) fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, bool)> {
+        loop {
+            // Until it was bound, the socket saw every interface.
+            if let (length, Some(from)) = recvfrom::<LinkAddr>(self.socket.as_raw_fd(), buffer)?
+                && from.ifindex() == self.ifindex
+            {
+                return Ok((length, from.pkttype() == libc::PACKET_OUTGOING));
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Injects faults, expects `overlay explain` or `overlay check` to name each, and follows the remedy.
+
+use std::{fs, net::TcpListener};
+
+use overlay_lab::{Host, figure, run};
+use overlay_tests::{fleet::Fleet, fleet::until, support::container};
+use serde_json::Value;
+
+use crate::site::{ROUTED, TIMEOUT, fleet, wait_healthy};
+
+/// A step is `PLACE: COMMAND`, where the place is a host or a container. Steps are separated by `; `.
+struct Fault {
+    inject: &'static str,
+    /// The arguments of `overlay explain`.
+    probe: &'static str,
+    code: &'static str,
+    /// Words of the cause or the remedy.
+    words: &'static str,
+    cure: &'static str,
+}
+
+const fn fault(code: &'static str, words: &'static str, [inject, probe, cure]: [&'static str; 3]) -> Fault {
+    Fault { inject, probe, code, words, cure }
+}
+
+const TO_DB: &str = "web db 5432";
+
+#[rustfmt::skip]
+const OF_CONTAINERS: [Fault; 8] = [
+    fault("no_listener", "nobody listens on 80/tcp in db", ["", "web db 80", "db: iptables -t nat -A PREROUTING -p tcp --dport 80 -j REDIRECT --to 5432"]),
+    fault("no_reply", "firewall and the routes inside db", ["db: iptables -A INPUT -p tcp -j DROP", TO_DB, "db: iptables -F"]),
+    fault("no_reply", "firewall and the routes inside db", ["db: ip route add blackhole 10.1.200.1", "web db", "db: ip route del 10.1.200.1"]),
+    fault("source_firewall", "inside web", ["web: iptables -A OUTPUT -p tcp -j DROP", TO_DB, "web: iptables -F"]),
+    fault("no_container_route", "web has no", ["web: ip route add unreachable 10.1.200.2", TO_DB, "web: ip route del 10.1.200.2"]),
+    fault("spoofed_ip", "web sends from", ["web: ip addr add 10.1.0.77/32 dev eth0; web: ip route add 10.1.200.2 dev eth0 src 10.1.0.77", TO_DB, "web: ip addr del 10.1.0.77/32 dev eth0"]),
+    fault("interface_down", "interface of db", ["db: ip link set eth0 down", TO_DB, "db: ip link set eth0 up"]),
+    fault("interface_down", "interface of web", ["web: ip link set eth0 down", TO_DB, "web: ip link set eth0 up"]),
+];
+
+#[rustfmt::skip]
+const OF_OBJECTS: [Fault; 7] = [
+    fault("policy_ingress", "on node h2, policy p has no rule", ["h1: overlay policy add p --network blue --for endpoint:db --allow-from none", TO_DB, "h1: overlay policy add p --replace --network blue --for endpoint:db --allow-from 'endpoint:web 5432'"]),
+    fault("policy_ingress", "the rule \"any 5000-6000\" of policy q", ["h1: overlay policy add q --network blue --for any --deny-from 'any 5000-6000'", TO_DB, "h1: overlay policy delete q"]),
+    fault("policy_egress", "on node h1, policy r has no rule", ["h1: overlay policy add r --network blue --for endpoint:web --allow-to none", TO_DB, "h1: overlay policy delete r"]),
+    fault("no_backend", "service sql has no backend", ["h1: overlay service add sql --network blue --label none", "web sql 5432", "h1: overlay service delete sql; h1: overlay service add sql --network blue --endpoint db --port 5432"]),
+    fault("no_backend", "no ready backend for 1/tcp", ["", "web sql 1", "h1: overlay service delete sql; h1: overlay service add sql --network blue --endpoint db --port 1:5432"]),
+    fault("unknown_neigh", "has the address 10.1.9.9", ["", "web 10.1.9.9 5432", "h1: overlay service add vip --network blue --endpoint db --ip 10.1.9.9"]),
+    fault("no_egress", "which has no egress", ["h2: ip addr add 192.0.2.1/32 dev lo; h1: ip route add 192.0.2.1 via 10.88.0.2", "web 192.0.2.1", "h1: overlay network update blue --egress"]),
+];
+
+#[rustfmt::skip]
+const OF_HOSTS: [Fault; 3] = [
+    fault("node_dead", "h2", ["h1: ip route add unreachable 10.88.0.2", TO_DB, "h1: ip route del 10.88.0.2"]),
+    fault("way_blocked", "UDP port 4789", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;udp dport 4789 drop;};}'", TO_DB, "underlay: nft delete table bridge t"]),
+    fault("not_forwarding", "ip_forward", ["h1: overlay network update blue --egress; h2: ip addr add 192.0.2.2/32 dev lo; h1: ip route add 192.0.2.2 via 10.88.0.2; h1: sysctl -w net.ipv4.ip_forward=0", "web 192.0.2.2", "h1: sysctl -w net.ipv4.ip_forward=1"]),
+];
+
+/// `web` on the first host, and `db`, which listens on 5432, on the second.
+fn lab(name: &str) -> (Fleet, TcpListener) {
+    let fleet = fleet(name, ROUTED, &[(0, "web"), (1, "db")]);
+    let listener = container(&fleet.lab, "db").netns.enter(|| TcpListener::bind("0.0.0.0:5432"));
+    (fleet, listener.expect("entered").expect("bound"))
+}
+
+fn apply(fleet: &Fleet, steps: &str) {
+    for (place, line) in steps.split("; ").filter_map(|step| step.split_once(": ")) {
+        let is_quoted = [false, true].into_iter().cycle();
+        let parts = line.split('\'').zip(is_quoted);
+        let words: Vec<&str> = parts
+            .flat_map(
+                |(part, is_quoted)| if is_quoted { vec![part] } else { part.split_whitespace().collect() },
+            )
+            .collect();
+        let done = match (fleet.lab.hosts.iter().find(|host| host.name == place), words[0]) {
+            (Some(host), "overlay") => run(host.overlay().args(&words[1..])),
+            (Some(host), _) => host.netns.run(&words),
+            (None, _) if place == "underlay" => fleet.lab.underlay.netns.run(&words),
+            (None, _) => container(&fleet.lab, place).netns.run(&words),
+        };
+        done.expect(line);
+    }
+}
+
+/// Runs a command that prints JSON whether it succeeds or not. `Null` if it printed none.
+fn report(host: &Host, line: &str) -> (bool, Value) {
+    let output = host.overlay().args(line.split(' ')).args(["-o", "json"]).output().expect("it runs");
+    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    (output.status.success(), serde_json::from_slice(&output.stdout).unwrap_or_default())
+}
+
+fn inject_and_cure(name: &str, faults: &[Fault]) {
+    let (fleet, _listener) = lab(name);
+    // A change needs a moment to reach the other node.
+    let expect = |probe: &str, code: &str, words: &str| {
+        until(&format!("{probe} is explained by {code}"), TIMEOUT, || {
+            let (is_success, cause) = report(&fleet.lab.hosts[0], &format!("explain {probe}"));
+            let text = ["message", "remedy"].map(|key| cause[key].as_str().unwrap_or_default()).join("; ");
+            eprintln!("{}: {text}", cause["code"]);
+            cause["code"] == code && text.contains(words) && is_success == (code == "reached")
+        });
+    };
+    expect(TO_DB, "reached", "web reaches db");
+    for fault in faults {
+        apply(&fleet, fault.inject);
+        expect(fault.probe, fault.code, fault.words);
+        apply(&fleet, fault.cure);
+        expect(fault.probe, "reached", "");
+    }
+    figure("explain", &format!("{name}: faults named and cured"), faults.len());
+}
+
+#[test]
+fn explain_names_faults_inside_containers() {
+    inject_and_cure("containers", &OF_CONTAINERS);
+}
+
+#[test]
+fn explain_names_faults_of_policies_services_and_networks() {
+    inject_and_cure("objects", &OF_OBJECTS);
+}
+
+#[test]
+fn explain_names_faults_of_hosts_and_the_underlay() {
+    inject_and_cure("hosts", &OF_HOSTS);
+}
+
+#[test]
+fn check_names_the_faults_of_another_node_and_its_bundle_holds_no_key() {
+    let (mut fleet, _listener) = lab("check");
+    let expect = |fleet: &Fleet, words: Option<&str>| {
+        until(&format!("check reports {words:?}"), TIMEOUT * 2, || {
+            let (is_success, findings) = report(&fleet.lab.hosts[0], "check");
+            let mut failed = findings.as_array().expect("a list").iter().filter(|row| row["result"] != "ok");
+            match words {
+                Some(words) => !is_success && failed.any(|row| row.to_string().contains(words)),
+                None => is_success && failed.next().is_none(),
+            }
+        });
+    };
+    wait_healthy(&fleet);
+    expect(&fleet, None);
+    apply(&fleet, "h2: ip route add 10.88.0.1 dev eth0 mtu 1300");
+    expect(&fleet, Some("vtep_mtu"));
+    apply(&fleet, "h2: ip route del 10.88.0.1");
+    expect(&fleet, None);
+    fleet.lab.hosts[1].kill_agent().expect("killed");
+    expect(&fleet, Some("node h2"));
+    fleet.lab.hosts[1].start_agent().expect("started");
+    expect(&fleet, None);
+
+    let host = &fleet.lab.hosts[0];
+    let path = host.dir.join("bundle.json");
+    run(host.overlay().args(["check", "--bundle"]).arg(&path)).expect("written");
+    let text = fs::read_to_string(path).expect("read");
+    let bundle: Value = serde_json::from_str(&text).expect("JSON");
+    let parts = bundle.as_object().expect("an object");
+    assert!(parts.values().all(|part| part.get("error").is_none()) && text.contains("10.1.200.2"), "{text}");
+    let secrets =
+        ["keyring.json", "wireguard.key"].map(|file| fs::read_to_string(host.dir.join("state").join(file)));
+    let secrets = secrets.map(|secret| secret.expect("a key")).join(" ");
+    let keys: Vec<&str> = secrets.split(['"', ' ', '\n']).filter(|word| word.len() >= 32).collect();
+    assert!(keys.len() >= 2 && !keys.iter().any(|key| text.contains(key)));
+}

@@ -1,0 +1,46 @@
+//! `overlay capture`, judged by tshark.
+
+use std::{
+    collections::BTreeSet,
+    io::{BufRead as _, BufReader},
+    process::{Command, Stdio},
+};
+
+use overlay_lab::run;
+use overlay_tests::support::{BLUE, addresses, container, hosts, start, v4};
+
+#[test]
+fn tshark_finds_both_directions_and_the_reason_of_a_drop() {
+    let mut lab = hosts("capture", 2);
+    for (number, name, host) in [(1, "db", 0), (2, "app", 1), (3, "proxy", 1)] {
+        lab.declare_container(host, BLUE, name, &addresses(number)).expect("declared");
+    }
+    lab.cluster.policies =
+        "[[policy]]\nname = \"db\"\nnetwork = \"blue\"\nfor = \"endpoint:db\"\nallow_from = \"endpoint:app\"\n".into();
+    start(&mut lab);
+    let (host, path) = (&lab.hosts[0], lab.hosts[0].dir.join("db.pcapng"));
+    assert!(run(host.overlay().args(["capture", "bd", "-w"]).arg(&path)).is_err() && !path.exists());
+
+    let mut command = host.overlay();
+    command.args(["capture", "db", "--duration", "1m", "-w"]).arg(&path).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("started");
+    let mut messages = BufReader::new(child.stderr.take().expect("a pipe")).lines();
+    assert!(messages.next().expect("a line").expect("text").contains("capturing"));
+    assert!(container(&lab, "app").netns.ping(v4(1).into()));
+    assert!(!container(&lab, "proxy").netns.ping(v4(1).into()));
+    let fields = ["frame.interface_name", "ip.src", "icmp.type", "frame.comment"].map(|field| ["-e", field]);
+    let expected = BTreeSet::from([
+        format!("eth0\t{}\t8", v4(2)),
+        format!("eth0\t{}\t0", v4(1)),
+        format!("dropped\t{}\t8\tdropped: policy_ingress, policy db", v4(3)),
+    ]);
+    // The file is valid while it is written.
+    let rows = run(Command::new("tshark")
+        .args(["-Y", "icmp", "-T", "fields", "-r"])
+        .arg(&path)
+        .args(fields.concat()));
+    child.kill().and_then(|()| child.wait()).expect("ended");
+    let rows: BTreeSet<String> =
+        rows.expect("tshark reads it").lines().map(|row| row.trim().to_owned()).collect();
+    assert_eq!(rows, expected);
+}

@@ -1,0 +1,192 @@
+//! `overlay flows` and `overlay policy suggest`, with real traffic.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    net::{IpAddr, TcpListener, TcpStream, UdpSocket},
+    process::Stdio,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use overlay_lab::{Host, Lab, Service, figure, run, scaled};
+use overlay_tests::{
+    raw::udp4,
+    support::{BLUE, Drops, addresses, container, hosts, mac, start, v4, wait_for},
+};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const DB_PORT: u16 = 5432;
+const APP_PORT: u16 = 8080;
+const VIP: u8 = 100;
+
+/// `db` (1) and `app` (2) on the first host, and `proxy` (3) on the second. The service `sql` leads to `db`.
+fn lab(name: &str, policies: &str) -> (Lab, [TcpListener; 2]) {
+    let mut lab = hosts(name, 2);
+    for (number, name, host) in [(1, "db", 0), (2, "app", 0), (3, "proxy", 1)] {
+        lab.declare_container(host, BLUE, name, &addresses(number)).expect("declared");
+    }
+    let (network, name, endpoints) = (BLUE.to_owned(), "sql".to_owned(), vec!["db".to_owned()]);
+    let (vips, ports) = (vec![v4(VIP).into()], vec![format!("1:{DB_PORT}")]);
+    lab.cluster.services.push(Service { network, name, vips, ports, endpoints, ..Service::default() });
+    policies.clone_into(&mut lab.cluster.policies);
+    start(&mut lab);
+    let listeners = [("db", DB_PORT), ("app", APP_PORT)].map(|(name, port)| {
+        let bind = || TcpListener::bind((IpAddr::from([0_u16; 8]), port));
+        container(&lab, name).netns.enter(bind).expect("entered").expect("bound")
+    });
+    (lab, listeners)
+}
+
+fn connect(lab: &Lab, from: &str, to: (IpAddr, u16), is_expected: bool) -> Option<TcpStream> {
+    let timeout = if is_expected { scaled(Duration::from_secs(2)) } else { Duration::from_millis(100) };
+    let stream = container(lab, from).netns.enter(|| TcpStream::connect_timeout(&to.into(), timeout));
+    let stream = stream.expect("entered").ok();
+    assert_eq!(stream.is_some(), is_expected, "{from} to {to:?}");
+    stream
+}
+
+fn flows(host: &Host, flags: &str) -> Vec<Value> {
+    let words: Vec<&str> = ["flows"].into_iter().chain(flags.split_whitespace()).collect();
+    serde_json::from_value(host.query(&words).expect("flows")).expect("a list")
+}
+
+/// Waits for the only flow that matches, and returns these fields of it.
+fn only(host: &Host, flags: &str, fields: &[&str]) -> Value {
+    wait_for(flags, TIMEOUT, || !flows(host, flags).is_empty());
+    let found = flows(host, flags);
+    assert_eq!(found.len(), 1, "{found:#?}");
+    fields.iter().map(|field| found[0].pointer(field).expect("a field").clone()).collect()
+}
+
+#[test]
+fn drops_are_kept_with_their_names_and_rules() {
+    let policy = |name: &str, keys: &str| {
+        format!("[[policy]]\nname = \"{name}\"\nnetwork = \"blue\"\nfor = \"endpoint:{name}\"\n{keys}\n")
+    };
+    let policies = policy("db", "allow_from = \"endpoint:app 5432\"\ndeny_from = \"any 22\"")
+        + &policy("app", "allow_from = \"none\"\naudit = true");
+    let (mut lab, _listeners) = lab("flowdrops", &policies);
+    connect(&lab, "app", (v4(VIP).into(), 1), true);
+    assert_eq!(lab.hosts.iter().flat_map(|host| flows(host, "")).next(), None);
+
+    // What happens while the agent is down waits in the ring buffer.
+    lab.hosts[0].stop_agent().expect("stopped");
+    connect(&lab, "proxy", (addresses(1)[1], DB_PORT), false);
+    lab.hosts[0].start_agent().expect("started");
+    connect(&lab, "app", (v4(1).into(), 22), false);
+    connect(&lab, "proxy", (v4(2).into(), APP_PORT), true);
+    let (host, verdict) = (&lab.hosts[0], ["/verdict", "/reason", "/policy", "/rule"]);
+    assert_eq!(
+        only(host, "--from proxy --to db", &verdict),
+        json!(["dropped", "policy_ingress", "db", null])
+    );
+    assert_eq!(only(host, "--port 22", &verdict), json!(["dropped", "policy_ingress", "db", "any 22"]));
+    assert_eq!(only(host, "--denied --to app", &verdict), json!(["audited", "policy_ingress", "app", null]));
+
+    let forged = udp4((mac(2), mac(1)), v4(3), v4(1), 6000);
+    container(&lab, "app").netns.inject("eth0", &[forged.clone(), forged]).expect("sent");
+    wait_for("both frames", TIMEOUT, || only(host, "--port 6000", &["/count"]) == json!([2]));
+    let sender = ["/reason", "/source/name", "/source/ip"];
+    assert_eq!(
+        only(host, "--port 6000", &sender),
+        json!(["spoofed_ip", "app", v4(3)]),
+        "not the owner of the address"
+    );
+    connect(&lab, "app", (v4(VIP).into(), 2), false);
+    assert_eq!(only(host, "--to sql", &["/reason", "/source/name"]), json!(["no_backend", "app"]));
+    connect(&lab, "app", (v4(77).into(), 1), false);
+    assert_eq!(
+        only(host, &format!("--to {}", v4(77)), &["/reason", "/protocol"]),
+        json!(["unknown_neigh", "arp"])
+    );
+
+    let refusal = host.query(&["flows", "--from", "porxy"]).expect_err("an unknown name").to_string();
+    assert!(refusal.contains("did you mean \"proxy\"?"), "{refusal}");
+}
+
+#[test]
+fn a_suggested_policy_allows_the_recorded_traffic_and_no_other() {
+    let (mut lab, _listeners) = lab("flowsuggest", "");
+    let suggest = |lab: &Lab| run(lab.hosts[0].overlay().args(["policy", "suggest"]));
+    assert!(suggest(&lab).expect_err("nothing is recorded").to_string().contains("--record"));
+    let mut older = connect(&lab, "proxy", (v4(2).into(), APP_PORT), true).expect("connected");
+    lab.hosts[0].query(&["flows", "--record", "1h"]).expect("recording");
+    std::io::Write::write_all(&mut older, b"x").expect("written");
+    for _ in 0..3 {
+        connect(&lab, "app", (v4(VIP).into(), 1), true);
+    }
+    let (host, fields) = (&lab.hosts[0], ["/verdict", "/service", "/destination/port", "/count"]);
+    wait_for("each connection counts once", TIMEOUT, || {
+        only(host, "--from app --to db", &fields) == json!(["allowed", "sql", DB_PORT, 3])
+    });
+    assert_eq!(only(host, "--from proxy", &fields), json!(["allowed", null, APP_PORT, 1]));
+
+    host.query(&["flows", "--record", "off"]).expect("stopped");
+    connect(&lab, "proxy", (v4(1).into(), DB_PORT), true);
+    lab.cluster.policies = suggest(&lab).expect("a suggestion");
+    lab.write_cluster().expect("written");
+    wait_for("the policies", TIMEOUT, || lab.hosts[0].query(&["policy", "show", "db"]).is_ok());
+    connect(&lab, "proxy", (addresses(2)[1], APP_PORT), true);
+    connect(&lab, "app", (v4(VIP).into(), 1), true);
+    connect(&lab, "proxy", (v4(1).into(), DB_PORT), false);
+    assert_eq!(lab.hosts[0].status().expect("status")["audit"]["repaired"], 0);
+}
+
+#[test]
+fn follow_prints_a_connection_as_it_happens() {
+    let (lab, _listeners) = lab("flowfollow", "");
+    let mut command = lab.hosts[1].overlay();
+    let mut child =
+        command.args(["flows", "--follow", "--to", "app"]).stdout(Stdio::piped()).spawn().expect("started");
+    let (output, (sender, lines)) = (BufReader::new(child.stdout.take().expect("a pipe")), mpsc::channel());
+    thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+    // The header is printed once the recording is on.
+    let header = lines.recv_timeout(scaled(TIMEOUT));
+    let start = Instant::now();
+    connect(&lab, "proxy", (v4(1).into(), DB_PORT), true);
+    connect(&lab, "proxy", (v4(2).into(), APP_PORT), true);
+    let row = lines.recv_timeout(scaled(TIMEOUT));
+    figure("flows", "delay of --follow", format!("{:.0?}", start.elapsed()));
+    child.kill().and_then(|()| child.wait()).expect("ended");
+    assert!(header.expect("a header").starts_with("LAST SEEN"));
+    let row = row.expect("a row");
+    assert!(["proxy (", "app (", "8080/tcp", "allowed"].iter().all(|part| row.contains(part)), "{row}");
+}
+
+#[test]
+fn a_flood_of_drops_hides_no_other_drop_and_does_not_grow_the_agent() {
+    let policy = "[[policy]]\nname = \"all\"\nnetwork = \"blue\"\nfor = \"any\"\nallow_from = \"none\"\n";
+    let (lab, _listeners) = lab("flowflood", policy);
+    let host = &lab.hosts[0];
+    let memory = || {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", host.agent_pid().expect("running"))).expect("read");
+        let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
+        kib.and_then(|kib| kib.parse::<u64>().ok()).expect("RssAnon")
+    };
+    let socket = container(&lab, "proxy")
+        .netns
+        .enter(|| UdpSocket::bind("0.0.0.0:0"))
+        .expect("entered")
+        .expect("bound");
+    let (before, drops) = (memory(), Drops::read(host));
+    for number in 0..200_000_u32 {
+        socket.send_to(b"x", (v4(1), (number % 60_000) as u16 + 1)).expect("sent");
+        if number == 100_000 {
+            connect(&lab, "proxy", (v4(2).into(), APP_PORT), false);
+        }
+    }
+    assert_eq!(only(host, "--to app", &["/verdict"]), json!(["dropped"]));
+    let (after, dropped) = (memory(), drops.since(host).total("policy_ingress"));
+    figure(
+        "flows",
+        &format!("agent's memory after {dropped} drops"),
+        format!("{after} KiB, {before} before"),
+    );
+    assert!(dropped > 100_000 && after < before + 8192);
+    let listed = host.overlay().arg("flows").output().expect("listed");
+    assert!(String::from_utf8_lossy(&listed.stderr).contains("events were lost"));
+}
