@@ -9,5 +9,6 @@ mod containerd;
 mod declared;
 mod monitor;
 mod podman;
+mod prometheus;
 mod site;
 mod spec;

@@ -15,7 +15,7 @@ use crate::{
     site::{Site, TIMEOUT, assert_reaches, unpacked},
 };
 
-const ADDRESS: &str = "127.0.0.1:9641";
+pub(crate) const ADDRESS: &str = "127.0.0.1:9641";
 
 fn connect(host: &Host) -> io::Result<TcpStream> {
     host.netns.enter(|| TcpStream::connect(ADDRESS)).expect("entered")
@@ -35,7 +35,7 @@ fn sample(host: &Host, series: &str) -> u64 {
 }
 
 /// Restarts an agent with a metrics listener, after two configurations that it must reject.
-fn listen(host: &mut Host) {
+pub(crate) fn listen(host: &mut Host) {
     connect(host).expect_err("it is off by default");
     host.stop_agent().expect("stopped");
     let config = fs::read_to_string(host.config()).expect("read");

@@ -1,4 +1,4 @@
-//! podman 4, podman 5 with netavark, and promtool, unpacked below `target/runtimes`.
+//! podman 4, podman 5 with netavark, and Prometheus, unpacked below `target/runtimes`.
 //!
 //! They are not installed, because only one podman can be, and its package writes to /etc/cni.
 
@@ -34,6 +34,7 @@ const RELEASES: [Release; 2] = [
         packages: &[
             "podman",
             "netavark",
+            "prometheus",
             "promtool",
             "libassuan9",
             "libgpgme11t64",
