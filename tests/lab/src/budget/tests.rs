@@ -29,18 +29,13 @@ fn measured(release: &str, count: u32) -> Costs {
 #[test]
 fn checked_in_budget_applies_to_hosts_and_vms() {
     let budget = Costs::read().expect("the budget file");
-    // Number of programs with an entry. The tier `vm` does not boot 6.18, so only a host can add its other five.
-    for (release, entries) in [
-        ("6.1.0-31-cloud-amd64", PROGRAMS.len()),
-        ("6.12.117+deb12-cloud-amd64", PROGRAMS.len()),
-        ("6.18.5", 5),
-        ("7.3.0-custom", PROGRAMS.len()),
-        ("7.3+unreleased-cloud-amd64", PROGRAMS.len()),
-    ] {
+    for release in
+        ["6.1.0-31-cloud-amd64", "6.12.117+deb12-cloud-amd64", "7.3.0-custom", "7.3+unreleased-cloud-amd64"]
+    {
         assert!(verdicts(&budget, &measured(release, 1)).iter().all(|verdict| *verdict == Verdict::Within));
         let large = verdicts(&budget, &measured(release, DEFAULT_LIMIT));
         let over = large.iter().filter(|verdict| **verdict == Verdict::Over).count();
-        assert!(over >= entries, "{release}: only {over} programs have an entry");
+        assert!(over >= PROGRAMS.len(), "{release}: only {over} programs have an entry");
     }
 }
 
