@@ -26,6 +26,7 @@ mod service;
 mod status;
 mod table;
 mod time;
+mod ui;
 
 use crate::{
     agent::AgentArgs, api::client::ClientError, docker::PluginSettings, kernel::netns, paths::Paths,
@@ -117,6 +118,7 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         | Command::Events(_)
         | Command::Connections(_)
         | Command::Flows(_)
+        | Command::Ui(_)
         | Command::Capture(_)
         | Command::Drops(_)
         | Command::Dump(_) => {

@@ -28,11 +28,12 @@ pub(crate) struct Options {
 /// Runs every check, even after one has failed.
 pub(crate) fn run(options: &Options) -> Result<()> {
     setup::ensure(&[Group::Build, Group::Check])?;
-    let checks: [(&str, &dyn Fn() -> Result<()>); 7] = [
+    let checks: [(&str, &dyn Fn() -> Result<()>); 8] = [
         ("format", &|| format(options.fix)),
         ("tidy", &tidy::check),
         ("manual", &|| manual(options.fix)),
         ("clippy", &clippy),
+        ("script", &script),
         ("docs", &docs),
         ("licences", &deny),
         ("advisories", &advisories),
@@ -70,6 +71,13 @@ fn format(fix: bool) -> Result<()> {
     let args: &[&str] =
         if fix { &["fmt", "--all"] } else { &["fmt", "--all", "--", "--check", "--color", "never"] };
     passes(&mut project::cargo(args))
+}
+
+/// The script of `overlay ui` is served as it is written. Its types are in `JSDoc` comments.
+fn script() -> Result<()> {
+    let flags = "--noEmit --allowJs --checkJs --strict --noUnusedLocals --noImplicitReturns --target es2020";
+    let mut command = Command::new("tsc");
+    passes(command.args(flags.split(' ')).arg(project::root().join("overlay-user/src/cli/ui/page.js")))
 }
 
 /// The BPF programs are linted as a host library, because the compiler for the BPF target comes without clippy.

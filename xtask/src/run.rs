@@ -6,7 +6,7 @@ mod matrix;
 mod report;
 mod throughput;
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context as _, Error, Result, bail};
 use overlay_lab::Lab;
@@ -74,6 +74,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         report::suggest_commands(&lab);
         if let Err(error) = &checked {
             println!("{}", ui::bad(&format!("{error:#}")));
+        }
+        let page =
+            overlay_lab::ui::start(Command::new(&lab.hosts[0].overlay).envs(lab.hosts[0].environment()));
+        match &page {
+            Ok((_, address)) => println!("The live map is at {address}"),
+            Err(error) => println!("{}", ui::bad(&format!("{error:#}"))),
         }
         println!("The lab is up. Ctrl-C removes it.");
         interrupt::wait();

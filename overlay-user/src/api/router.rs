@@ -45,6 +45,7 @@ pub(super) fn router<C: Control>(control: C, admins: Admins) -> Router {
         .routes(routes!(handlers::flows::record_flows))
         .routes(routes!(handlers::flows::dropped_frames))
         .routes(routes!(handlers::flows::node_problems))
+        .routes(routes!(handlers::flows::node_peers))
         .routes(routes!(handlers::networks, handlers::network_create))
         .routes(routes!(handlers::network, handlers::updates::network_update, handlers::network_delete))
         .routes(routes!(handlers::endpoints, handlers::endpoint_add))

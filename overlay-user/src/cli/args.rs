@@ -14,7 +14,7 @@ mod service;
 
 pub(super) use self::{
     connections::Connections,
-    diagnose::{Capture, Check, Explain},
+    diagnose::{Capture, Check, Explain, Ui},
     docker::{Docker, Gc},
     flows::Flows,
     key::Key,
@@ -102,6 +102,9 @@ pub(super) enum Command {
         after_help = "Example: overlay capture web -w web.pcapng\n         overlay capture web | wireshark -k -i -"
     )]
     Capture(Capture),
+    /// Serve a live map of services, nodes and flows on loopback, and print its address
+    #[command(after_help = "Example: overlay ui --port 9642")]
+    Ui(Ui),
     /// Show drop counters by reason and network
     #[command(after_help = "Example: overlay drops --all -o json")]
     Drops(Drops),

@@ -6,7 +6,7 @@ use super::{
         Prefix,
     },
     capture, check, connections, explain, flows, key, network, output, policy, publish, resource, route,
-    service, status,
+    service, status, ui,
 };
 use crate::{
     api::{
@@ -117,6 +117,7 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             Command::Connections(args) => connections::run(&client, args).await,
             Command::Capture(args) => capture::run(&client, args).await,
             Command::Flows(args) => flows::run(&client, args).await,
+            Command::Ui(args) => ui::run(&client, args).await,
             Command::Drops(args) => drops(&client, args).await,
             Command::Dump(args) => dump(&client, args).await,
             Command::Agent(_)

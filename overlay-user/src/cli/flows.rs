@@ -17,7 +17,7 @@ use tokio::time::sleep;
 pub(super) use self::{
     filter::is_within,
     nodes::{Node, Nodes},
-    rows::describe,
+    rows::{cells, describe},
 };
 use super::{
     args::{Flows, Format},
@@ -105,7 +105,7 @@ async fn follow(client: &Client, args: &Flows, mut nodes: Nodes, mut flows: Vec<
 }
 
 /// Keeps the recording on. Returns when to do so again; `None` if this user may not.
-async fn renew(client: &Client, nodes: &mut Nodes) -> Result<Option<Instant>> {
+pub(super) async fn renew(client: &Client, nodes: &mut Nodes) -> Result<Option<Instant>> {
     match nodes.record(client, LEASE, true).await {
         Ok(_) => Ok(Some(Instant::now() + LEASE / 2)),
         Err(ClientError::Refused { status: 403, .. }) => {

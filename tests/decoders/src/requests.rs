@@ -140,6 +140,9 @@ impl FlowControl for StubAgent {
     async fn dropped_frames(&self, _: FrameQuery) -> ApiResult<Vec<DroppedFrame>> {
         refused()
     }
+    async fn node_peers(&self, _: String) -> ApiResult<Vec<NodeInfo>> {
+        refused()
+    }
     async fn node_problems(&self, _: String) -> ApiResult<Vec<Problem>> {
         refused()
     }

@@ -74,3 +74,20 @@ mod tests {
         assert!(error.to_string().contains("`sleep 60` did not exit"), "{error}");
     }
 }
+
+/// A process that is killed when it is dropped.
+#[derive(Debug)]
+pub struct Process(pub(crate) std::process::Child);
+
+impl Process {
+    /// Starts a command.
+    pub fn spawn(command: &mut Command) -> Result<Self> {
+        command.spawn().map(Self).with_context(|| format!("cannot run {command:?}"))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).ok();
+    }
+}

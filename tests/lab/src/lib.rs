@@ -35,13 +35,14 @@ mod software;
 mod timeout;
 pub mod traffic;
 mod transfer;
+pub mod ui;
 mod underlay;
 
 pub use crate::{
     aligned::aligned,
     capture::Capture,
     cluster::{Cluster, Endpoint, Network, Node, Service},
-    command::{output_within, run},
+    command::{Process, output_within, run},
     family::Family,
     figure::figure,
     full::full,

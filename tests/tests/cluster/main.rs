@@ -20,5 +20,6 @@ mod propagation;
 mod rotation;
 mod site;
 mod state_loss;
+mod ui;
 mod updates;
 mod upgrade;

@@ -2,10 +2,10 @@
 
 use std::{
     fs,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
-use overlay_lab::{figure, run};
+use overlay_lab::{Process, figure, run};
 use overlay_tests::support::wait_for;
 use serde_json::Value;
 
@@ -15,15 +15,6 @@ use crate::{
 };
 
 const PROMTOOL: &str = "trixie/usr/bin/promtool";
-
-/// A process that ends with the test.
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).ok();
-    }
-}
 
 #[test]
 fn each_alert_fires_on_its_fault_only_and_is_documented() {
@@ -54,7 +45,7 @@ fn every_query_of_the_dashboard_returns_data() {
     fs::write(&config, format!("scrape_configs: [{job}]")).expect("written");
     let mut command = host.netns.command(unpacked("trixie/usr/bin/prometheus"));
     command.arg("--config.file").arg(config).arg("--storage.tsdb.path").arg(host.dir.join("tsdb"));
-    let _server = Server(command.stderr(Stdio::null()).spawn().expect("started"));
+    let _server = Process::spawn(command.stderr(Stdio::null())).expect("started");
     let has_data = |query: &str| {
         let query = query.replace("$instance", ".*").replace("$__rate_interval", "1m");
         let mut command = host.netns.command(unpacked(PROMTOOL));

@@ -27,6 +27,8 @@ pub(crate) enum Group {
     Decoders,
     /// The NetworkPolicy analyzer, which is installed in a Python virtual environment.
     Analyzer,
+    /// Chromium and its driver.
+    Browser,
     /// The Debian package.
     Deb,
     /// Kubernetes nodes and the programs in their pods.
@@ -39,7 +41,7 @@ pub(crate) enum Group {
     Count,
     /// Docker engines and the programs in their containers.
     Docker,
-    /// The dependency audit.
+    /// The dependency audit, and the type check of the page's script.
     Check,
 }
 
@@ -71,6 +73,14 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Cni, "patchelf", &["patchelf"]),
     (Group::Cni, "runc", &["runc"]),
     (Group::Decoders, "g++", &["c++"]),
+    (Group::Browser, "chromium-driver", &["chromedriver"]),
+    (Group::Browser, "curl", &["curl"]),
+    (
+        Group::Browser,
+        "fonts-liberation",
+        &["/usr/share/fonts/truetype/liberation/LiberationSans-Regular.ttf"],
+    ),
+    (Group::Check, "node-typescript", &["tsc"]),
     (Group::Deb, "dpkg", &["dpkg-deb"]),
     (Group::Kubernetes, "busybox-static", &["busybox"]),
     (Group::Kubernetes, "containerd", &["containerd", "ctr"]),

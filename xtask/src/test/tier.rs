@@ -43,6 +43,8 @@ pub(super) enum Tier {
     Kubernetes,
     /// Kubernetes' own sig-network e2e tests, on a cluster of three nodes.
     Conformance,
+    /// `overlay ui` in headless Chromium.
+    Browser,
     /// Encrypted networks, in VMs whose kernels have WireGuard.
     Encryption,
     /// The BPF programs and some traffic tests in VMs with Debian's kernels.
@@ -53,7 +55,8 @@ pub(super) enum Tier {
 
 impl Tier {
     /// The tiers that CI runs. `Vm` is left out because emulation on a busy machine exceeds the tests' timeouts, `Decoders`
-    /// because it recompiles all crates, and `Kubernetes` and `Conformance` because they need micromamba.
+    /// because it recompiles all crates, `Kubernetes` and `Conformance` because they need micromamba, and `Browser` because
+    /// it needs Chromium.
     pub(super) const CI: [Self; 18] = [
         // These run while the programs are built. `Unit` is last because its doctests wait for cargo's lock.
         Self::Sim,
@@ -113,6 +116,7 @@ impl Tier {
             Self::Decoders => "decoders",
             Self::Kubernetes => "kubernetes",
             Self::Conformance => "conformance",
+            Self::Browser => "browser",
             Self::Encryption => "encryption",
             Self::Vm => "vm",
             Self::Bench => "bench",
@@ -137,6 +141,7 @@ impl Tier {
             | Self::Hosts
             | Self::Cluster => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols],
             Self::Docker => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Docker],
+            Self::Browser => &[Group::Build, Group::Lab, Group::Browser],
             Self::Decoders => &[Group::Build, Group::Decoders],
             Self::Kubernetes => &[Group::Build, Group::Lab, Group::Deb, Group::Kubernetes],
             Self::Conformance => &[Group::Build, Group::Lab, Group::Kubernetes, Group::Conformance],
@@ -171,6 +176,7 @@ impl Tier {
             | Self::Decoders
             | Self::Kubernetes
             | Self::Conformance
+            | Self::Browser
             | Self::Encryption
             | Self::Vm => None,
         }

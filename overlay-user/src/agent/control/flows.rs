@@ -9,11 +9,15 @@ use super::Handle;
 use crate::api::{
     flows::FlowControl,
     server::{ApiError, ApiResult, Control as _},
-    types::{DroppedFrame, Flow, FlowList, FlowQuery, FrameQuery, Problem, Recording, RecordingStart},
+    types::{
+        DroppedFrame, Flow, FlowList, FlowQuery, FrameQuery, NodeInfo, Problem, Recording, RecordingStart,
+    },
 };
 
 /// Bytes of flows in a response to another node: half of the largest message, which is lost with any of its fragments.
 const PAGE_BYTES: usize = 32 * 1024;
+/// The number of nodes that fit as many bytes.
+const MAX_PEERS: usize = 64;
 
 /// How long a request for dropped frames waits, and how often it looks.
 const FRAMES_WAIT: Duration = Duration::from_secs(3);
@@ -26,6 +30,7 @@ enum PeerRequest {
     Flows { after: u64 },
     Record { seconds: u64, at_least: bool },
     Problems,
+    Peers,
 }
 
 impl FlowControl for Handle {
@@ -68,9 +73,23 @@ impl FlowControl for Handle {
             None => Ok(self.status().await?.problems),
         }
     }
+
+    async fn node_peers(&self, node: String) -> ApiResult<Vec<NodeInfo>> {
+        match self.other_node(Some(node)).await {
+            Some(node) => self.ask(&node, &PeerRequest::Peers).await,
+            None => self.own_peers().await,
+        }
+    }
 }
 
 impl Handle {
+    async fn own_peers(&self) -> ApiResult<Vec<NodeInfo>> {
+        let mut nodes = self.nodes().await?;
+        nodes.sort_by_key(NodeInfo::is_well);
+        nodes.truncate(MAX_PEERS);
+        Ok(nodes)
+    }
+
     /// The node, unless it is this one.
     async fn other_node(&self, node: Option<String>) -> Option<String> {
         let agent = self.agent.lock().await;
@@ -110,6 +129,7 @@ impl Handle {
                 Ok(PeerRequest::Problems) => {
                     to_json(&self.status().await.map(|status| status.problems).map_err(|error| error.message))
                 }
+                Ok(PeerRequest::Peers) => to_json(&self.own_peers().await.map_err(|error| error.message)),
                 Err(_) => to_json(&Err::<(), _>("it does not know this request; upgrade it")),
             };
             queries.respond(&request, &response);

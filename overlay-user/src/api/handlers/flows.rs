@@ -10,7 +10,10 @@ use crate::api::{
     control::Control,
     error::ApiError,
     extract::{Agent, Body, Segment},
-    types::{DroppedFrame, ErrorBody, FlowList, FlowQuery, FrameQuery, Problem, Recording, RecordingStart},
+    types::{
+        DroppedFrame, ErrorBody, FlowList, FlowQuery, FrameQuery, NodeInfo, Problem, Recording,
+        RecordingStart,
+    },
 };
 
 /// List a node's recent drops and recorded connections.
@@ -67,4 +70,18 @@ pub(in crate::api) async fn node_problems<C: Control>(
     Segment(name): Segment,
 ) -> Response {
     reply(control.node_problems(name).await)
+}
+
+/// List up to 64 nodes as a node sees them, those with a fault first; another node's view needs the engine `gossip`.
+#[utoipa::path(
+    get,
+    path = "/v1/nodes/{name}/peers",
+    params(("name" = String, Path, description = "Node name.")),
+    responses((status = 200, body = Vec<NodeInfo>), (status = 409, body = ErrorBody, description = "The node cannot be asked."))
+)]
+pub(in crate::api) async fn node_peers<C: Control>(
+    Agent(control): Agent<C>,
+    Segment(name): Segment,
+) -> Response {
+    reply(control.node_peers(name).await)
 }

@@ -21,6 +21,10 @@ impl FlowControl for Fake {
     async fn dropped_frames(&self, _: FrameQuery) -> ApiResult<Vec<DroppedFrame>> {
         Ok(Vec::new())
     }
+    async fn node_peers(&self, _: String) -> ApiResult<Vec<crate::api::types::NodeInfo>> {
+        Ok(Vec::new())
+    }
+
     async fn node_problems(&self, _: String) -> ApiResult<Vec<Problem>> {
         Ok(Vec::new())
     }

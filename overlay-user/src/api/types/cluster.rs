@@ -71,6 +71,13 @@ pub struct NodeInfo {
     pub routing_reason: Option<String>,
 }
 
+impl NodeInfo {
+    /// Whether it is reachable without loss.
+    pub(crate) fn is_well(&self) -> bool {
+        matches!(self.state, NodeState::This | NodeState::Known) && self.loss_percent.unwrap_or_default() == 0
+    }
+}
+
 /// How packets reach a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

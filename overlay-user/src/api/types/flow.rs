@@ -131,6 +131,17 @@ pub enum FlowVerdict {
     Dropped,
 }
 
+impl FlowVerdict {
+    /// Its name in JSON and in tables.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Allowed => "allowed",
+            Self::Audited => "audited",
+            Self::Dropped => "dropped",
+        }
+    }
+}
+
 /// `POST /v1/flows/frames`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -1,4 +1,4 @@
-//! Arguments of `overlay explain`, `check` and `capture`.
+//! Arguments of `overlay explain`, `check`, `capture` and `ui`.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -45,6 +45,13 @@ pub(in crate::cli) struct Capture {
     /// Stop after this time, such as 30s
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub(in crate::cli) duration: Option<Duration>,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Ui {
+    /// TCP port on 127.0.0.1 [default: a free one]
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    pub(in crate::cli) port: u16,
 }
 
 fn probe(text: &str) -> Result<Probe, String> {

@@ -1,7 +1,7 @@
 //! Flows as text.
 
 use crate::{
-    api::types::{Flow, FlowPeer, FlowVerdict},
+    api::types::{Flow, FlowPeer},
     cli::{
         output::text,
         table::{sanitize, table},
@@ -37,12 +37,8 @@ pub(in crate::cli) fn describe(flow: &Flow) -> String {
     format!("{verdict} {from} to {to}, {port}{}{details}", if details.is_empty() { "" } else { "; " })
 }
 
-fn cells(flow: &Flow) -> [String; 9] {
-    let verdict = match flow.verdict {
-        FlowVerdict::Allowed => "allowed",
-        FlowVerdict::Audited => "audited",
-        FlowVerdict::Dropped => "dropped",
-    };
+/// The columns of `HEADER`.
+pub(in crate::cli) fn cells(flow: &Flow) -> [String; 9] {
     [
         time::utc(flow.last_seen),
         flow.node.clone(),
@@ -53,7 +49,7 @@ fn cells(flow: &Flow) -> [String; 9] {
             .port
             .map_or_else(|| flow.protocol.clone(), |port| format!("{port}/{}", flow.protocol)),
         flow.count.to_string(),
-        verdict.to_owned(),
+        flow.verdict.name().to_owned(),
         details(flow),
     ]
 }
@@ -80,7 +76,7 @@ fn details(flow: &Flow) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flows::sample::flow;
+    use crate::{api::types::FlowVerdict, flows::sample::flow};
 
     #[test]
     fn a_denial_shows_its_rule_and_names_stay_text() {

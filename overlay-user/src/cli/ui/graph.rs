@@ -1,0 +1,66 @@
+//! Reduces flows to services, and who talks to whom.
+
+use std::collections::BTreeMap;
+
+use crate::api::types::{Flow, FlowPeer, FlowVerdict};
+
+/// Two nodes may report one connection this many seconds apart.
+const SKEW_SECONDS: u64 = 2;
+
+/// A box of the map: a Swarm service, the containers with one label, a container, a node, or the outside.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Vertex {
+    /// Its stack or namespace, or else its network.
+    pub(super) group: String,
+    pub(super) name: String,
+}
+
+impl Vertex {
+    fn of(peer: &FlowPeer, network: Option<&str>) -> Self {
+        let vertex = |group: &str, name: &str| Self { group: group.to_owned(), name: name.to_owned() };
+        let label = if let [only] = &peer.labels[..] { Some(only) } else { None };
+        let Some(name) = peer.task_of.as_ref().or(label).or(peer.name.as_ref()).or(peer.endpoint.as_ref())
+        else {
+            return peer
+                .node
+                .as_ref()
+                .map_or_else(|| vertex("other", "other addresses"), |node| vertex("other", node));
+        };
+        let network = peer.endpoint.as_deref().and_then(|id| Some(id.rsplit_once('.')?.0)).or(network);
+        let (group, name) = name.split_once(['/', '_']).unwrap_or_else(|| (network.unwrap_or("other"), name));
+        vertex(group, name)
+    }
+}
+
+/// For each client and server, the worst verdict.
+pub(super) type Edges = BTreeMap<(Vertex, Vertex), FlowVerdict>;
+
+/// One flow for each pair of addresses and port, the most recent first. The client's node allows what the server's
+/// drops, so a denial stands until a later connection is allowed.
+pub(super) fn latest<'f>(flows: impl Iterator<Item = &'f Flow>) -> Vec<&'f Flow> {
+    let rank = |flow: &Flow| {
+        let skew = if flow.verdict == FlowVerdict::Allowed { 0 } else { SKEW_SECONDS };
+        (flow.last_seen.saturating_add(skew), flow.verdict, flow.service.is_some())
+    };
+    let mut latest = BTreeMap::new();
+    for flow in flows {
+        let key = (&flow.network, flow.source.ip, flow.destination.ip, &flow.protocol, flow.destination.port);
+        let kept = latest.entry(key).or_insert(flow);
+        if rank(flow) > rank(kept) {
+            *kept = flow;
+        }
+    }
+    let mut flows: Vec<&Flow> = latest.into_values().collect();
+    flows.sort_by_key(|flow| std::cmp::Reverse((flow.last_seen, flow.verdict)));
+    flows
+}
+
+pub(super) fn edges(flows: &[&Flow]) -> Edges {
+    let mut edges = Edges::new();
+    for flow in flows {
+        let ends = [&flow.source, &flow.destination].map(|peer| Vertex::of(peer, flow.network.as_deref()));
+        let verdict = edges.entry(ends.into()).or_insert(flow.verdict);
+        *verdict = flow.verdict.max(*verdict);
+    }
+    edges
+}

@@ -1,0 +1,61 @@
+use std::collections::BTreeSet;
+
+use super::{
+    graph::{self, Edges, Vertex},
+    layout::{BOX, Layout},
+    page::{self, Filter},
+    poll::Snapshot,
+};
+use crate::{
+    api::types::{Flow, FlowVerdict},
+    flows::sample::flow,
+};
+
+#[test]
+fn a_denial_stands_until_a_later_connection_is_allowed() {
+    let at = |last_seen, verdict| Flow { verdict, last_seen, ..flow("web", "db", 80) };
+    let shown =
+        |flows: &[Flow]| graph::latest(flows.iter()).iter().map(|flow| flow.verdict).collect::<Vec<_>>();
+    assert_eq!(shown(&[at(10, FlowVerdict::Dropped), at(11, FlowVerdict::Allowed)]), [FlowVerdict::Dropped]);
+    assert_eq!(shown(&[at(10, FlowVerdict::Dropped), at(20, FlowVerdict::Allowed)]), [FlowVerdict::Allowed]);
+}
+
+#[test]
+fn services_are_grouped_by_stack_namespace_or_network() {
+    let flows = [flow("shop_web", "db", 80), flow("kube-system/dns", "db", 80)];
+    let edges = graph::edges(&flows.each_ref());
+    let groups: Vec<_> = edges.keys().map(|(from, to)| [&from.group, &from.name, &to.group]).collect();
+    assert_eq!(groups, [["kube-system", "dns", "blue"], ["shop", "web", "blue"]]);
+}
+
+#[test]
+fn markup_in_names_and_filters_stays_text() {
+    let name = "\"><script>x";
+    let snapshot =
+        Snapshot { flows: [((String::new(), 0), flow(name, "db", 80))].into(), ..Snapshot::default() };
+    let html = page::render(&snapshot, &Filter { words: name.to_owned(), denied: false }).into_string();
+    assert!(!html.contains("<script>") && html.matches("&quot;&gt;&lt;script&gt;x").count() >= 3, "{html}");
+}
+
+#[test]
+fn any_graph_gets_a_stable_layout_without_overlaps() {
+    let mut state = 1_u64;
+    let mut below = |limit: u64| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) % limit
+    };
+    for round in 0..100 {
+        let (groups, names, count) = (1 + below(4), 1 + below(16), 1 + below(80));
+        let mut vertex = || Vertex { group: below(groups).to_string(), name: below(names).to_string() };
+        let edges: Edges = (0..count).map(|_| ((vertex(), vertex()), FlowVerdict::Allowed)).collect();
+        let vertices: BTreeSet<&Vertex> = edges.keys().flat_map(|(from, to)| [from, to]).collect();
+        let layout = Layout::of(&vertices, &edges);
+        assert_eq!(layout, Layout::of(&vertices, &edges), "round {round}");
+        let points: Vec<_> = vertices.iter().map(|vertex| layout.boxes[vertex]).collect();
+        for (index, a) in points.iter().enumerate() {
+            let is_apart =
+                |b: &super::layout::Point| a.x.abs_diff(b.x) > BOX.width || a.y.abs_diff(b.y) > BOX.height;
+            assert!(points[..index].iter().all(is_apart), "round {round}");
+        }
+    }
+}
