@@ -102,6 +102,9 @@ fn downgrade_all(lab: &mut Lab, old: &PathBuf, mut random: Option<&mut Random>) 
     killed
 }
 
+/// The entries of the pin directory with one set of maps and programs, and the links of one container.
+const PINS: usize = 51;
+
 /// Panics unless every host runs this ABI, is healthy and has its container.
 fn assert_runs(lab: &Lab, expected: u64, what: &str) {
     assert_healthy(lab);
@@ -109,7 +112,7 @@ fn assert_runs(lab: &Lab, expected: u64, what: &str) {
         assert_eq!(abi(host), expected, "{what}");
         assert_eq!(endpoint(host, name)["state"], "ready", "{what}");
         let left = crate::snapshot::walk(&host.pin_dir).len();
-        assert!(left < 50, "{what}: {left} pins: something was left behind");
+        assert!(left <= PINS, "{what}: {left} pins: something was left behind");
     }
 }
 

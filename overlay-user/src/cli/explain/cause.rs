@@ -175,9 +175,11 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
     }
     if let Some(flow) = evidence.dropped() {
         // A node's problem is the cause of such a drop.
-        let problem = evidence.problem(&OF_PATH).filter(|_| {
-            matches!(flow.reason.as_deref(), Some("no_route" | "not_encrypted" | "unknown_vtep"))
-        });
+        let problem = match flow.reason.as_deref() {
+            Some("no_route" | "not_encrypted" | "unknown_vtep") => evidence.problem(&OF_PATH),
+            Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS),
+            _ => None,
+        };
         return problem.unwrap_or_else(|| of_drop(path, flow));
     }
     let down = |who: &str| {
