@@ -4,10 +4,11 @@ use std::{
     collections::BTreeSet,
     io::{BufRead as _, BufReader},
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use overlay_lab::run;
-use overlay_tests::support::{BLUE, addresses, container, hosts, start, v4};
+use overlay_tests::support::{BLUE, addresses, container, hosts, start, v4, wait_for};
 
 #[test]
 fn tshark_finds_both_directions_and_the_reason_of_a_drop() {
@@ -35,12 +36,14 @@ fn tshark_finds_both_directions_and_the_reason_of_a_drop() {
         format!("dropped\t{}\t8\tdropped: policy_ingress, policy db", v4(3)),
     ]);
     // The file is valid while it is written.
-    let rows = run(Command::new("tshark")
-        .args(["-Y", "icmp", "-T", "fields", "-r"])
-        .arg(&path)
-        .args(fields.concat()));
+    let rows = || -> BTreeSet<String> {
+        let rows = run(Command::new("tshark")
+            .args(["-Y", "icmp", "-T", "fields", "-r"])
+            .arg(&path)
+            .args(fields.concat()));
+        rows.unwrap_or_default().lines().map(|row| row.trim().to_owned()).collect()
+    };
+    wait_for("three packets are written", Duration::from_secs(10), || rows().len() >= expected.len());
     child.kill().and_then(|()| child.wait()).expect("ended");
-    let rows: BTreeSet<String> =
-        rows.expect("tshark reads it").lines().map(|row| row.trim().to_owned()).collect();
-    assert_eq!(rows, expected);
+    assert_eq!(rows(), expected);
 }

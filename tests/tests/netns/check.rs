@@ -1,9 +1,9 @@
 //! `overlay check` on a host without an agent.
 
-use std::{fs, net::UdpSocket};
+use std::{fs, net::UdpSocket, time::Duration};
 
 use overlay_lab::Host;
-use overlay_tests::support::{hosts, start};
+use overlay_tests::support::{hosts, start, wait_for};
 use serde_json::Value;
 
 /// The checks that did not pass, each with its result.
@@ -38,7 +38,10 @@ fn check_finds_what_would_stop_the_agent() {
     assert_eq!(remarks(host), ["configuration: failed"]);
 
     start(&mut lab);
-    assert_eq!(remarks(&lab.hosts[0]), ["node h2: unknown"], "engine file cannot ask another node");
+    // The engine `file` cannot ask another node.
+    wait_for("only h2 is unknown", Duration::from_secs(10), || {
+        remarks(&lab.hosts[0]) == ["node h2: unknown"]
+    });
     lab.hosts[0].stop_agent().expect("stopped");
     assert!(remarks(&lab.hosts[0]).contains(&"agent: failed".to_owned()));
 }

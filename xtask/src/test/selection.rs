@@ -19,7 +19,7 @@ const QUICK_NETNS: [&str; 11] = [
 ];
 /// The peer modules that do not need tshark.
 const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
-/// The prog tests that the quick selection leaves out: verifying the programs with a trace takes minutes.
+/// The prog tests that the quick selection leaves out: they load the programs again, with a trace.
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
