@@ -23,7 +23,7 @@ pub(super) struct Finding {
     result: Verdict,
     /// The problem code, if `overlay status` has one for it.
     code: Option<String>,
-    /// What is wrong or unknown, and what to do.
+    /// The fault and its remedy, or why the result is unknown.
     message: Option<String>,
 }
 

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 /// The receive buffer of a tap.
 const TAP_BUFFER: usize = 16 << 20;
 
-/// What is sent to find out whether a destination replies.
+/// A packet that tests whether a destination replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
     /// A ping.
@@ -32,7 +32,7 @@ pub(crate) enum Probe {
     Udp(u16),
 }
 
-/// What the sender of a probe sees.
+/// The result of a probe at its sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Replied,

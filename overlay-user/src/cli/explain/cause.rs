@@ -60,7 +60,7 @@ impl From<&Problem> for Cause {
     }
 }
 
-/// What is known after a probe.
+/// The results of a probe.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) outcome: Outcome,

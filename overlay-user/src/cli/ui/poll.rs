@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use anyhow::Result;
@@ -14,7 +14,7 @@ use crate::{
         client::{Client, segment},
         types::{Flow, NodeInfo, NodeState, Problem},
     },
-    cli::flows::{Nodes, losses, renew},
+    cli::flows::{Nodes, is_within, losses, renew},
 };
 
 /// For how long a flow is shown after it was last seen.
@@ -58,8 +58,7 @@ impl Snapshot {
 
     fn merge(&mut self, flows: Vec<Flow>) {
         self.flows.extend(flows.into_iter().map(|flow| ((flow.node.clone(), flow.id), flow)));
-        let oldest = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(WINDOW).as_secs();
-        self.flows.retain(|_, flow| flow.last_seen >= oldest);
+        self.flows.retain(|_, flow| is_within(flow, Some(WINDOW)));
         if let Some(excess @ 1..) = self.flows.len().checked_sub(MAX_FLOWS) {
             let mut keys: Vec<_> =
                 self.flows.iter().map(|(key, flow)| (flow.last_seen, key.clone())).collect();
