@@ -8,7 +8,7 @@ use overlay_common::{
 use crate::{
     context::Context,
     maps::{self, EventRecord},
-    packet::Packet,
+    packet::{Packet, xdp::Frame},
     stage::{self, DONE, Outcome, Skb},
 };
 
@@ -18,6 +18,16 @@ pub(crate) fn dropped(pkt: &Packet<'_>, vni: u32, reason: DropReason) {
     if !matches!(reason, DropReason::PolicyIngress | DropReason::PolicyEgress) {
         report(pkt.skb(), (Event::DROPPED | reason as u32).into(), vni.into(), pkt.ifindex().into());
     }
+}
+
+/// Reports a drop in XDP.
+#[inline(always)]
+pub(crate) fn dropped_in_xdp(frame: &Frame<'_>, vni: u32, reason: DropReason) {
+    let Ok(Context { event: record, .. }) = maps::context() else { return };
+    queue(record, Event(Event::DROPPED | reason as u32), vni, frame.ifindex(), |record| {
+        record.header.len = frame.len() as u32;
+        record.len = frame.copy_whole(&mut record.frame).unwrap_or_default();
+    });
 }
 
 /// Reports an `Event`. The arguments are the fields of its `EventHeader`.

@@ -175,6 +175,7 @@ pub fn xdp_underlay(ctx: &XdpContext) -> u32 {
         Ok(xdp_underlay::Action::Transmit) => xdp_action::XDP_TX,
         Err(Dropped { vni, reason }) => {
             maps::count_drop(vni, reason);
+            events::dropped_in_xdp(&packet::xdp::Frame::new(ctx), vni, reason);
             xdp_action::XDP_DROP
         }
     }

@@ -30,7 +30,7 @@ pub(crate) struct EventRecord {
 /// Whether the rate limit in this slot admits another event.
 #[inline(always)]
 pub(crate) fn admit_event(slot: u32, now: Seconds) -> bool {
-    // SAFETY: the element is per-CPU, and TC programs do not preempt each other on a CPU.
+    // SAFETY: the element is per-CPU, and TC and XDP programs do not preempt each other on a CPU.
     EVENT_RATES.get_ptr_mut(slot).is_some_and(|rate| unsafe { &mut *rate }.admit(now))
 }
 

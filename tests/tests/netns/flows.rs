@@ -190,3 +190,32 @@ fn a_flood_of_drops_hides_no_other_drop_and_does_not_grow_the_agent() {
     let listed = host.overlay().arg("flows").output().expect("listed");
     assert!(String::from_utf8_lossy(&listed.stderr).contains("events were lost"));
 }
+
+#[test]
+fn a_drop_in_xdp_is_listed() {
+    let lab = crate::xdp::pair(hosts("flowxdp", 2), "xdp");
+    let (sender, receiver) = (&lab.hosts[0], &lab.hosts[1]);
+    let stranger = overlay_lab::Netns::new("ovt-flowxdp-stranger").expect("a namespace");
+    lab.underlay.attach(&stranger, "eth0", [10, 88, 0, 99].into(), 24, "stranger").expect("attached");
+    let vni = sender.query(&["network", "list"]).expect("networks")[0]["vni"].as_u64().expect("a VNI") as u32;
+    let packet =
+        [&[8, 0, 0, 0], &(vni << 8).to_be_bytes()[..], &udp4((mac(1), mac(2)), v4(1), v4(2), 6000)].concat();
+    let send = || UdpSocket::bind("0.0.0.0:0")?.send_to(&packet, "10.88.0.2:4789");
+    stranger.enter(send).expect("entered").expect("sent");
+    assert_eq!(only(receiver, "--denied", &["/reason", "/vtep"]), json!(["unknown_vtep", "10.88.0.99"]));
+}
+
+#[test]
+fn an_agent_with_a_trace_starts() {
+    let mut lab = hosts("flowtrace", 1);
+    lab.write_cluster().expect("written");
+    let host = &mut lab.hosts[0];
+    let config = fs::read_to_string(host.config()).expect("read");
+    fs::write(host.config(), config + "\n[trace]\nsample = 1\n").expect("written");
+    host.start_agent().expect("started");
+    let stat = fs::read_to_string(format!("/proc/{}/stat", host.agent_pid().expect("a PID"))).expect("read");
+    let ticks: u64 =
+        stat.split(' ').skip(13).take(2).map(|field| field.parse::<u64>().expect("a number")).sum();
+    figure("flows", "CPU time of a start with [trace]", format!("{} ms", ticks * 10));
+    assert_eq!(host.status().expect("a status")["state"], "healthy");
+}
