@@ -1,8 +1,10 @@
 use std::collections::BTreeSet;
 
+use proptest::{collection, prelude::*, test_runner::RngSeed};
+
 use super::{
     graph::{self, Edges, Vertex},
-    layout::{BOX, Layout},
+    layout::{BOX, Layout, Point},
     page::{self, Filter},
     poll::Snapshot,
 };
@@ -37,25 +39,23 @@ fn markup_in_names_and_filters_stays_text() {
     assert!(!html.contains("<script>") && html.matches("&quot;&gt;&lt;script&gt;x").count() >= 3, "{html}");
 }
 
-#[test]
-fn any_graph_gets_a_stable_layout_without_overlaps() {
-    let mut state = 1_u64;
-    let mut below = |limit: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 33) % limit
-    };
-    for round in 0..100 {
-        let (groups, names, count) = (1 + below(4), 1 + below(16), 1 + below(80));
-        let mut vertex = || Vertex { group: below(groups).to_string(), name: below(names).to_string() };
-        let edges: Edges = (0..count).map(|_| ((vertex(), vertex()), FlowVerdict::Allowed)).collect();
+fn vertex() -> impl Strategy<Value = Vertex> {
+    (0..4_u8, 0..16_u8).prop_map(|(group, name)| Vertex { group: group.to_string(), name: name.to_string() })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 100, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_graph_gets_a_stable_layout_without_overlaps(pairs in collection::vec((vertex(), vertex()), 1..80)) {
+        let edges: Edges = pairs.into_iter().map(|pair| (pair, FlowVerdict::Allowed)).collect();
         let vertices: BTreeSet<&Vertex> = edges.keys().flat_map(|(from, to)| [from, to]).collect();
         let layout = Layout::of(&vertices, &edges);
-        assert_eq!(layout, Layout::of(&vertices, &edges), "round {round}");
+        prop_assert_eq!(&layout, &Layout::of(&vertices, &edges));
         let points: Vec<_> = vertices.iter().map(|vertex| layout.boxes[vertex]).collect();
         for (index, a) in points.iter().enumerate() {
-            let is_apart =
-                |b: &super::layout::Point| a.x.abs_diff(b.x) > BOX.width || a.y.abs_diff(b.y) > BOX.height;
-            assert!(points[..index].iter().all(is_apart), "round {round}");
+            let is_apart = |b: &Point| a.x.abs_diff(b.x) > BOX.width || a.y.abs_diff(b.y) > BOX.height;
+            prop_assert!(points[..index].iter().all(is_apart));
         }
     }
 }

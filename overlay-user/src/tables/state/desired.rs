@@ -92,13 +92,17 @@ impl State {
                     self.has_services(network),
                 ));
                 let host_end = if let PortPeer::Host { end } = behind { end } else { None };
-                tables.add_port(
-                    network,
-                    endpoint,
-                    ifindex,
+                let port = Port {
+                    egress: is_egress,
+                    external_clients: host && published,
+                    direct: self.may_send_direct(network, endpoint),
+                    policy: PortPolicy { is_recorded, ..PortPolicy::default() },
                     host_end,
-                    [is_egress, host && published, self.may_send_direct(network, endpoint), is_recorded],
-                );
+                    ..plain_port(network, endpoint)
+                };
+                tables.ports.insert(ifindex, port);
+                let guards = [Program::FromContainer, Program::Unguarded];
+                tables.hooks.extend(guards.map(|program| Hook { program, ifindex }));
                 let is_netkit = behind == PortPeer::Netkit;
                 tables.hooks.extend(is_netkit.then_some(Hook { program: Program::FromNetkit, ifindex }));
             }
@@ -259,33 +263,22 @@ impl Tables {
         // An endpoint that was given this MAC address keeps it.
         self.fdb.entry((network.vni, mac)).or_insert(entry);
     }
+}
 
-    /// Adds the endpoint's port and its allowed sources. The host's port may also carry `egress` and
-    /// `external_clients`.
-    fn add_port(
-        &mut self,
-        network: &Network,
-        endpoint: &Endpoint,
-        ifindex: Ifindex,
-        host_end: Option<Ifindex>,
-        [egress, external_clients, direct, is_recorded]: [bool; 4],
-    ) {
-        let own = endpoint.ips.iter().copied().chain([IpAddr::from(endpoint.mac.link_local())]);
-        let port = Port {
-            vni: network.vni,
-            macs: endpoint.macs().collect(),
-            allowed: own.map(IpNet::from).chain(endpoint.allowed_ips.iter().copied()).collect(),
-            allow_ra: endpoint.allow_ra,
-            allow_dhcp_server: endpoint.allow_dhcp_server,
-            external_clients,
-            egress,
-            direct,
-            policy: PortPolicy { is_recorded, ..PortPolicy::default() },
-            host_end,
-        };
-        self.ports.insert(ifindex, port);
-        self.hooks
-            .extend([Program::FromContainer, Program::Unguarded].map(|program| Hook { program, ifindex }));
+/// An endpoint's port with its allowed sources, and no further feature.
+fn plain_port(network: &Network, endpoint: &Endpoint) -> Port {
+    let own = endpoint.ips.iter().copied().chain([IpAddr::from(endpoint.mac.link_local())]);
+    Port {
+        vni: network.vni,
+        macs: endpoint.macs().collect(),
+        allowed: own.map(IpNet::from).chain(endpoint.allowed_ips.iter().copied()).collect(),
+        allow_ra: endpoint.allow_ra,
+        allow_dhcp_server: endpoint.allow_dhcp_server,
+        external_clients: false,
+        egress: false,
+        direct: false,
+        policy: PortPolicy::default(),
+        host_end: None,
     }
 }
 

@@ -5,13 +5,13 @@ use std::{
     io::{BufRead as _, BufReader, Write as _},
     net::IpAddr,
     path::Path,
-    process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    process::{ChildStdin, ChildStdout, Command, Stdio},
 };
 
 use anyhow::{Context as _, Result, bail};
 
 use super::{Figures, SUBCOMMAND, Window};
-use crate::run;
+use crate::{Process, run};
 
 /// The CPU of the client.
 pub(super) const CLIENT_CPU: usize = 0;
@@ -22,8 +22,8 @@ const SERVER_CPU: usize = 1;
 #[derive(Debug)]
 pub struct Pair {
     // Field order matters: the client would print an error if the server exited first.
-    client: Process,
-    server: Process,
+    client: Peer,
+    server: Peer,
 }
 
 impl Pair {
@@ -42,11 +42,11 @@ impl Pair {
     fn start_as(realtime: bool, program: &Path, [client, server]: [&Path; 2], to: IpAddr) -> Result<Self> {
         let (address, client_cpu, server_cpu) =
             (to.to_string(), CLIENT_CPU.to_string(), SERVER_CPU.to_string());
-        let mut server = Process::start(realtime, program, server, &["serve", &server_cpu, &address])?;
+        let mut server = Peer::start(realtime, program, server, &["serve", &server_cpu, &address])?;
         let ports = server.line().context("the server printed no ports")?;
         let mut words = vec!["load", &client_cpu, &address];
         words.extend(ports.split_whitespace());
-        let mut client = Process::start(realtime, program, client, &words)?;
+        let mut client = Peer::start(realtime, program, client, &words)?;
         let ready = client.line().with_context(|| format!("no connection to {to}"))?;
         if ready.trim() != "ready" {
             bail!("the client printed {:?}", ready.trim());
@@ -56,7 +56,7 @@ impl Pair {
 
     /// The PIDs of the client and the server. `nsenter` and `chrt` exec them, so the PIDs do not change.
     pub fn processes(&self) -> [u32; 2] {
-        [&self.client, &self.server].map(|end| end.child.id())
+        [&self.client, &self.server].map(|end| end.process.0.id())
     }
 
     /// Runs one window.
@@ -81,13 +81,13 @@ pub fn realtime_allowed() -> bool {
 }
 
 #[derive(Debug)]
-struct Process {
-    child: Child,
+struct Peer {
+    process: Process,
     stdin: ChildStdin,
     stdout: BufReader<ChildStdout>,
 }
 
-impl Process {
+impl Peer {
     fn start(realtime: bool, program: &Path, netns: &Path, words: &[&str]) -> Result<Self> {
         let mut command = Command::new("nsenter");
         let mut file = OsString::from("--net=");
@@ -97,14 +97,10 @@ impl Process {
             command.args(["chrt", "-f", "20"]);
         }
         command.arg(program).arg(SUBCOMMAND).args(words);
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .context("cannot start a traffic process")?;
-        let stdin = child.stdin.take().context("a traffic process has no stdin")?;
-        let stdout = child.stdout.take().context("a traffic process has no stdout")?;
-        Ok(Self { child, stdin, stdout: BufReader::new(stdout) })
+        let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let stdin = process.0.stdin.take().context("a traffic process has no stdin")?;
+        let stdout = process.0.stdout.take().context("a traffic process has no stdout")?;
+        Ok(Self { process, stdin, stdout: BufReader::new(stdout) })
     }
 
     fn line(&mut self) -> Result<String> {
@@ -113,13 +109,5 @@ impl Process {
             bail!("nothing was printed");
         }
         Ok(line)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
