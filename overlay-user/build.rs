@@ -11,9 +11,18 @@ use std::{
     process::Command,
 };
 
+use object::{
+    build::elf::{Builder, SectionData},
+    elf::SHT_STRTAB,
+};
+
 /// Where Debian's `rust-web-src` puts the source of `core`.
 const DEBIAN_SOURCE: &str = "/usr/lib/rustlib/src/rust/library/core";
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
+const INSTALL_DEBIAN_RUSTC: &str = "apt-get install rustc-web rust-web-src";
+const INSTALL_NIGHTLY: &str = "rustup toolchain install nightly --component rust-src";
+const INSTALL_LINKER: &str = "apt-get install llvm-22-dev && LLVM_SYS_221_PREFIX=/usr/lib/llvm-22 LLVM_PREFIX=/usr/lib/llvm-22 \
+    cargo install bpf-linker@0.13.0 --locked --no-default-features --features llvm-22";
 /// Allows unaligned word accesses to packet and map memory; with byte accesses the programs would be twice as long.
 /// x86-64 and arm64 kernels permit them (`CONFIG_HAVE_EFFICIENT_UNALIGNED_ACCESS`).
 const UNALIGNED: &str = "-Clink-arg=--cpu-features=+allows-misaligned-mem-access";
@@ -28,11 +37,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     if Path::new(DEBIAN_SOURCE).exists() {
         println!("cargo:rerun-if-changed={DEBIAN_SOURCE}");
     }
-    let rustc = match check_linker().and_then(|()| compiler()) {
+    let is_release = env::var("PROFILE")? == "release";
+    if is_release {
+        name_commit(&root);
+    }
+    let rustc = match toolchain() {
         Ok(rustc) => rustc,
         // Every other package that links this library enables `as-tests`, and loads the programs.
-        Err(error) if env::var_os("CARGO_FEATURE_AS_TESTS").is_some() => return Err(error),
-        Err(error) => return without_programs(&out, &error.to_string()),
+        Err(remedy) if is_release || env::var_os("CARGO_FEATURE_AS_TESTS").is_some() => {
+            println!("cargo::error={remedy}");
+            return Ok(());
+        }
+        Err(remedy) => return without_programs(&out, &remedy),
     };
     let target = shared_target_dir(&out)?;
     let mut objects = vec![("overlay-ebpf", "overlay.o", "")];
@@ -47,9 +63,25 @@ fn main() -> Result<(), Box<dyn Error>> {
     lock.lock()?;
     for (binary, object, features) in objects {
         compile(&rustc, &root, &target, binary, features)?;
-        fs::copy(target.join("bpfel-unknown-none/release").join(binary), out.join(object))?;
+        let compiled = fs::read(target.join("bpfel-unknown-none/ebpf").join(binary))?;
+        fs::write(out.join(object), without_dwarf(&compiled)?)?;
     }
     Ok(())
+}
+
+/// The linker needs DWARF to derive BTF. It is three quarters of the object, and the loader does not read it.
+fn without_dwarf(object: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
+    let mut elf = Builder::read(object)?;
+    for section in &mut elf.sections {
+        section.delete = section.name.starts_with(b".debug_") || section.name.starts_with(b".rel.debug_");
+    }
+    elf.delete_orphans();
+    // LLVM has one table for the names of symbols and sections, and the writer needs two.
+    let names = elf.sections.add();
+    (names.name, names.sh_type, names.data) = (".shstrtab".into(), SHT_STRTAB, SectionData::SectionString);
+    let mut stripped = Vec::new();
+    elf.write(&mut stripped)?;
+    Ok(stripped)
 }
 
 /// Embeds an empty object, so that a bare `cargo test` runs the unit tests without the BPF toolchain. Linking the `overlay`
@@ -65,12 +97,41 @@ fn without_programs(out: &Path, reason: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn check_linker() -> Result<(), Box<dyn Error>> {
-    let output = Command::new("bpf-linker").arg("--version").output();
-    if output.is_ok_and(|output| output.status.success()) {
-        return Ok(());
+/// Gives `--version` its commit, unless `cargo xtask` does so without a rebuild of the library.
+fn name_commit(root: &Path) {
+    if env::var_os("OVERLAY_COMMIT").is_some() {
+        return;
     }
-    Err("bpf-linker is not installed or does not run; run `cargo xtask build`, which installs it".into())
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").current_dir(root).args(arguments).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    println!("cargo:rerun-if-env-changed=OVERLAY_COMMIT");
+    if let (Some(commit), Some(dir)) =
+        (git(&["rev-parse", "--short=8", "HEAD"]), git(&["rev-parse", "--absolute-git-dir"]))
+    {
+        println!("cargo:rustc-env=OVERLAY_COMMIT={commit}");
+        println!("cargo:rerun-if-changed={dir}/logs/HEAD");
+    }
+}
+
+/// The compiler for the BPF target, or the commands that install what is missing.
+fn toolchain() -> Result<PathBuf, String> {
+    let linker = Command::new("bpf-linker").arg("--version").output();
+    let has_linker = linker.is_ok_and(|output| output.status.success());
+    let compiler = compiler();
+    let mut commands = Vec::new();
+    if compiler.is_none() {
+        let is_debian_12 =
+            fs::read_to_string("/etc/debian_version").is_ok_and(|text| text.starts_with("12."));
+        commands.push(if is_debian_12 { INSTALL_DEBIAN_RUSTC } else { INSTALL_NIGHTLY });
+    }
+    if !has_linker {
+        commands.push(INSTALL_LINKER);
+    }
+    compiler.filter(|_| has_linker).ok_or_else(|| {
+        format!("the toolchain for the BPF programs is incomplete; run: {}", commands.join(" && "))
+    })
 }
 
 /// The BPF target directory that all builds share, because `core` takes a minute to compile and is the same for every
@@ -90,12 +151,20 @@ fn compile(
     features: &str,
 ) -> Result<(), Box<dyn Error>> {
     let arch = env::var("CARGO_CFG_TARGET_ARCH")?;
-    let flags =
-        [&format!("--cfg=bpf_target_arch=\"{arch}\""), "-Cdebuginfo=2", "-Clink-arg=--btf", UNALIGNED];
+    let cargo_home = env::var_os("CARGO_HOME").map(PathBuf::from).unwrap_or_default();
+    let flags = [
+        &format!("--cfg=bpf_target_arch=\"{arch}\""),
+        "-Cdebuginfo=2",
+        "-Clink-arg=--btf",
+        UNALIGNED,
+        // BTF names source files, and the object must not depend on where it is built.
+        &format!("--remap-path-prefix={}=.", root.canonicalize()?.display()),
+        &format!("--remap-path-prefix={}=cargo", cargo_home.join("registry").display()),
+    ];
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo
         .current_dir(root)
-        .args(["build", "--release", "--package", "overlay-ebpf", "--bin", binary, "-Zbuild-std=core"])
+        .args(["build", "--profile=ebpf", "--package", "overlay-ebpf", "--bin", binary, "-Zbuild-std=core"])
         .args(["--target", "bpfel-unknown-none", "--target-dir"])
         .arg(target)
         .arg(format!("--features={features}"))
@@ -116,22 +185,11 @@ fn compile(
 }
 
 /// A compiler that has the source of `core`.
-fn compiler() -> Result<PathBuf, Box<dyn Error>> {
+fn compiler() -> Option<PathBuf> {
     if Path::new(DEBIAN_SOURCE).exists() {
-        return Ok(DEBIAN_RUSTC.into());
+        return Some(DEBIAN_RUSTC.into());
     }
-    let found = Command::new("rustup").args(["which", "--toolchain", "nightly", "rustc"]).output();
-    if let Ok(found) = found
-        && found.status.success()
-    {
-        let rustc = PathBuf::from(String::from_utf8(found.stdout)?.trim());
-        let source =
-            rustc.parent().and_then(Path::parent).map(|root| root.join("lib/rustlib/src/rust/library/core"));
-        if source.is_some_and(|source| source.exists()) {
-            return Ok(rustc);
-        }
-    }
-    Err("no Rust compiler with the source of `core` is installed, which the BPF target needs; run `cargo xtask build`, \
-         or install Debian's rustc-web and rust-web-src, or `rustup component add rust-src --toolchain nightly`"
-        .into())
+    let found = Command::new("rustup").args(["which", "--toolchain", "nightly", "rustc"]).output().ok()?;
+    let rustc = PathBuf::from(String::from_utf8(found.stdout).ok()?.trim());
+    rustc.parent()?.parent()?.join("lib/rustlib/src/rust/library/core").exists().then_some(rustc)
 }

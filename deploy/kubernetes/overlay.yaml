@@ -114,9 +114,24 @@ spec:
         # The default SELinux type can neither load BPF programs nor write host files.
         seLinuxOptions: {type: spc_t, level: s0}
       initContainers:
+        - name: check-node
+          args: [kubernetes, check-node, --pin-dir=/host/sys/fs/bpf/overlay]
+          image: localhost/overlay:0.2.0
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              # To probe the kernel, and to read the CNI directory.
+              add: [BPF, DAC_OVERRIDE, NET_ADMIN, PERFMON]
+          volumeMounts:
+            - {name: bpffs, mountPath: /host/sys/fs/bpf, readOnly: true}
+            - {name: cni-conf, mountPath: /etc/cni/net.d, readOnly: true}
         - name: install-plugin
           args: [kubernetes, install-plugin, --host-root=/host]
-          image: localhost/overlay:0.1.0
+          image: localhost/overlay:0.2.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -135,7 +150,7 @@ spec:
         # Last, because the runtime calls the plugin as soon as this file exists.
         - name: install-config
           args: [kubernetes, install-config]
-          image: localhost/overlay:0.1.0
+          image: localhost/overlay:0.2.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -149,7 +164,7 @@ spec:
       containers:
         - name: agent
           args: [agent]
-          image: localhost/overlay:0.1.0
+          image: localhost/overlay:0.2.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

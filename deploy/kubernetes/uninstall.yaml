@@ -1,8 +1,8 @@
 # Replaces the agent on every node with a pod that uninstalls overlay and then becomes ready.
 # As a patch, it keeps the image and directories that you set with Kustomize or Helm.
-#   kubectl -n kube-system patch daemonset overlay --patch-file deploy/kubernetes/uninstall.yaml
+#   kubectl -n kube-system patch daemonset overlay --patch-file uninstall.yaml
 #   kubectl -n kube-system rollout status daemonset overlay
-#   kubectl delete -k deploy/kubernetes
+#   kubectl delete -f overlay.yaml
 spec:
   updateStrategy:
     rollingUpdate:

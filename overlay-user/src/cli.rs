@@ -1,5 +1,6 @@
 //! The `overlay` command line: argument parsing, dispatch and exit codes.
 
+mod agents;
 mod args;
 mod capture;
 mod check;
@@ -13,6 +14,7 @@ mod docker;
 mod explain;
 mod flows;
 mod key;
+mod kubernetes;
 mod man_pages;
 #[cfg(test)]
 mod manual;
@@ -24,6 +26,7 @@ mod resource;
 mod route;
 mod service;
 mod status;
+mod swarm;
 mod table;
 mod time;
 mod ui;
@@ -34,6 +37,7 @@ use crate::{
 use args::{Cli, Cluster, Command, Docker, Ipam};
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
 use output::print_error;
+use overlay_common::ABI_VERSION;
 use std::{
     ffi::OsString,
     fmt::Display,
@@ -51,9 +55,11 @@ const NOT_RUNNING: u8 = 69;
 /// `status` only: the agent did not respond.
 const STATUS_NO_RESPONSE: u8 = 2;
 
-/// The commands that this module does not implement itself.
+/// What the binary provides: its commit, and the commands that this module does not implement itself.
 #[derive(Clone, Copy)]
 pub struct Entry {
+    /// The commit that the binary was built from, if it is known.
+    pub commit: Option<&'static str>,
     /// Runs the node agent in the foreground until it is stopped.
     pub agent: fn(&Paths, &AgentArgs) -> anyhow::Result<ExitCode>,
     /// Installs this binary's eBPF programs. The flag allows replacing the maps of a newer version.
@@ -70,6 +76,10 @@ pub struct Entry {
 pub fn run(args: impl IntoIterator<Item = OsString>, entry: &Entry) -> ExitCode {
     match Cli::try_parse_from(args) {
         Ok(cli) => dispatch(&cli, entry),
+        Err(error) if error.kind() == ErrorKind::DisplayVersion => {
+            let (name, commit) = (error.render().to_string(), entry.commit.unwrap_or("unknown"));
+            print(&format!("{} (commit {commit}, ABI {ABI_VERSION})\n", name.trim_end()), ExitCode::SUCCESS)
+        }
         Err(error) => report_parse_error(&error),
     }
 }
@@ -83,6 +93,7 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
             finish_delegated((entry.docker_serve)(&cli.paths, socket))
         }
         Command::Docker(Docker::Plugin(set)) => finish_delegated((entry.docker_plugin)(&cli.paths, set)),
+        Command::Swarm(command) => finish_remote(commands::block_on(swarm::run(&cli.paths, command))),
         Command::Kubernetes(step) => finish_local(crate::daemonset::run(&cli.paths, step)),
         Command::ManPages { dir } => finish_local(man_pages::write(dir)),
         Command::Uninstall => finish_delegated((entry.uninstall)(&cli.paths)),
@@ -119,6 +130,8 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         | Command::Connections(_)
         | Command::Flows(_)
         | Command::Ui(_)
+        | Command::Relay
+        | Command::Probe(_)
         | Command::Capture(_)
         | Command::Drops(_)
         | Command::Dump(_) => {
@@ -169,7 +182,7 @@ fn print(text: &str, code: ExitCode) -> ExitCode {
 
 fn report_parse_error(error: &clap::Error) -> ExitCode {
     let kind = error.kind();
-    if matches!(kind, ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
+    if kind == ErrorKind::DisplayHelp {
         return print(&error.render().to_string(), ExitCode::SUCCESS);
     }
     if kind == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {

@@ -11,22 +11,25 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 
-use crate::{paths::Paths, plugin::CNI_NAME, util::files};
+use crate::{agent::preflight, paths::Paths, plugin::CNI_NAME, util::files};
 
 /// A step on a Kubernetes node.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Step {
+    /// Check this node's kernel, BPF file system and other network plugins; changes nothing
+    #[command(after_help = "Example: overlay kubernetes check-node")]
+    CheckNode(Neighbours),
+    /// Mount a BPF file system on the node, which the container has at /host/sys/fs/bpf
+    #[command(after_help = "Example: overlay kubernetes mount-bpffs")]
+    MountBpffs,
     /// Install the CNI plugin on this node and record the kubelet's API server address for the agent
     #[command(after_help = "Example: overlay kubernetes install-plugin --bin-dir /usr/lib/cni")]
     InstallPlugin(Node),
-    /// Install the CNI configuration on this node; fails if the runtime would use another one
+    /// Install the CNI configuration on this node; fails beside another network plugin
     #[command(after_help = "Example: overlay kubernetes install-config")]
     InstallConfig {
         #[command(flatten)]
-        conf: Conf,
-        /// Install even if another configuration sorts first, as Multus's does
-        #[arg(long)]
-        allow_other: bool,
+        neighbours: Neighbours,
         /// Have the runtime pass the pod annotation overlay.allow-ips to the plugin
         #[arg(long)]
         allow_ips_annotation: bool,
@@ -61,9 +64,27 @@ pub(crate) struct Conf {
     conf_dir: PathBuf,
 }
 
+/// The other network plugins that may be installed.
+#[derive(Debug, Args)]
+pub(crate) struct Neighbours {
+    #[command(flatten)]
+    conf: Conf,
+    /// Install beside another network plugin, such as Multus
+    #[arg(long)]
+    allow_other: bool,
+    /// Take precedence over flannel's configuration, and keep it for the way back
+    #[arg(long)]
+    migrate_from_flannel: bool,
+}
+
 /// Runs a step; returns the lines to print.
 pub(crate) fn run(paths: &Paths, step: &Step) -> Result<String> {
     match step {
+        Step::CheckNode(neighbours) => {
+            preflight::check_host(&paths.pin_dir)?;
+            conflist::check(neighbours)
+        }
+        Step::MountBpffs => preflight::mount_host_bpffs().map(|()| String::new()),
         Step::InstallPlugin(node) => {
             let plugin = node.bin_dir.join(CNI_NAME);
             files::install_self(&plugin).with_context(|| {
@@ -72,8 +93,8 @@ pub(crate) fn run(paths: &Paths, step: &Step) -> Result<String> {
             let server = api_server::record(&node.host_root, &paths.run_dir)?;
             Ok(format!("installed {}\n{server}", plugin.display()))
         }
-        Step::InstallConfig { conf, allow_other, allow_ips_annotation } => {
-            conflist::install(&conf.conf_dir, &paths.run_dir, *allow_other, *allow_ips_annotation)
+        Step::InstallConfig { neighbours, allow_ips_annotation } => {
+            conflist::install(neighbours, &paths.run_dir, *allow_ips_annotation)
         }
         Step::Uninstall { node, conf, wait } => remove::run(paths, node, conf, *wait).map(|()| String::new()),
     }

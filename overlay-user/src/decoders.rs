@@ -36,7 +36,7 @@ pub fn group(groups: &str, name: &str) -> Option<u32> {
     api::socket::group_in(groups, name)
 }
 
-/// Whether this kernel release is too old.
+/// Whether this kernel release is older than the tested ones.
 pub fn is_old(release: &str) -> bool {
-    !version::at_least(release, version::OLDEST)
+    version::is_untested(release)
 }

@@ -17,6 +17,7 @@ mod driver;
 mod engine;
 mod find_engine;
 mod gc;
+pub(crate) mod install;
 mod ipam;
 mod key;
 mod leadership;

@@ -8,6 +8,7 @@
 mod announce;
 mod client;
 mod health_checks;
+mod migration;
 mod node;
 mod objects;
 mod pods;
@@ -31,6 +32,7 @@ use std::{
 
 use tokio::{sync::watch::Sender, time::timeout};
 
+pub(crate) use self::client::cause;
 pub use self::{announce::leave, node::Announcement, pods::PodError};
 use self::{pods::Pods, view::View};
 use crate::{
@@ -88,6 +90,8 @@ impl Kubernetes {
         let pods = Pods::new(&config.node.name, saved.unwrap_or_default(), is_attached);
         let view = Mutex::new(View::new(&config.node.name, &config.cluster.kubernetes, own, pods));
         let this = Self(Arc::new(Shared { view, changed: Sender::new(()), pods_file }));
+        migration::read_routes(&this);
+        tokio::spawn(migration::run(this.clone()));
         watch::spawn_all(&this, &server);
         tokio::spawn(warnings::run(this.clone(), server.clone()));
         tokio::spawn(announce::run(this.clone(), server));

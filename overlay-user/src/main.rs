@@ -16,6 +16,8 @@ fn main() -> ExitCode {
         return code;
     }
     let entry = cli::Entry {
+        // Read here, so that a new commit only relinks the binary.
+        commit: option_env!("OVERLAY_COMMIT"),
         agent: run_agent,
         upgrade: run_upgrade,
         docker_serve: docker::run_socket,

@@ -9,6 +9,8 @@ pub(crate) const RUN_DIR: &str = "/run/overlay";
 
 /// The file in an agent's run directory that names the data root of its Docker engine.
 pub(crate) const ENGINE_FILE: &str = "engine";
+/// The file in the run directory that the CNI plugin writes whenever STATUS succeeds.
+pub(crate) const STATUS_FILE: &str = "cni-status";
 /// The file in the state directory with the underlay that the agent last used.
 pub(crate) const UNDERLAY_FILE: &str = "underlay.json";
 

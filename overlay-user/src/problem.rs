@@ -317,6 +317,9 @@ problem_codes! {
     HostRoute, "host_route", Degraded,
         "the host's routes to pods or Services cannot be added or deleted",
         "delete the routes that another network plugin left; see `ip route`";
+    ForeignDevice, "foreign_device", Degraded,
+        "a device of another network plugin, such as cni0, has a route in this node's pod CIDR, so no pod starts",
+        "delete that plugin's pods, then the device";
     PodCidrChanged, "pod_cidr_changed", Degraded,
         "the Node has another pod CIDR than when some of its pods started, so they have no network",
         "delete those pods, so that they are created again";

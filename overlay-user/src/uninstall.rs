@@ -11,7 +11,7 @@ use crate::{
         firewall,
         netlink::{Host, anchor::Anchor, wireguard},
     },
-    paths::{ENGINE_FILE, Paths, UNDERLAY_FILE},
+    paths::{ENGINE_FILE, Paths, STATUS_FILE, UNDERLAY_FILE},
     util::{
         dir_lock,
         files::{self, ignore_missing},
@@ -88,6 +88,7 @@ fn remove_files(dir: &Path) -> io::Result<()> {
     DetachQueue::of(dir).remove()?;
     for name in [
         ENGINE_FILE,
+        STATUS_FILE,
         UNDERLAY_FILE,
         "bindings.json",
         "gossip.json",

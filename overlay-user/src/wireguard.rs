@@ -17,6 +17,9 @@ pub use self::{
 /// The length of a key in bytes.
 pub(crate) const KEY_LEN: usize = 32;
 
+/// The lifetime of a session in seconds (`REJECT_AFTER_TIME`). With traffic, a new handshake happens before it ends.
+pub(crate) const SESSION_LIFETIME: u64 = 180;
+
 /// A node's public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -30,6 +33,9 @@ pub struct NodeKey {
     pub round: Round,
     /// The key.
     pub key: PublicKey,
+    /// The UDP port of its device; `None` in a cluster file, and from earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 /// The error for a malformed public key.
@@ -49,7 +55,7 @@ impl PublicKey {
 
 impl From<PublicKey> for NodeKey {
     fn from(key: PublicKey) -> Self {
-        Self { round: Round::default(), key }
+        Self { round: Round::default(), key, port: None }
     }
 }
 

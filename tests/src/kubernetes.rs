@@ -10,13 +10,19 @@ pub mod objects;
 use std::{
     env,
     fmt::Display,
+    fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use anyhow::{Context as _, Result};
-use overlay_lab::{Underlay, docker::LabFiles, map_parallel, remove_dir};
+use overlay_lab::{
+    Underlay,
+    docker::{LabFiles, image_root},
+    map_parallel, oci, remove_dir,
+};
+use serde_json::json;
 
 pub use self::{
     api::{list, text},
@@ -99,6 +105,16 @@ impl Lab {
     /// A directory for temporary files, which is removed with the lab.
     pub fn dir(&self) -> PathBuf {
         self.files.dir()
+    }
+
+    /// Writes [`POD_IMAGE`] with this server; returns the archive's path.
+    pub fn pod_image(&self, server: &str) -> Result<PathBuf> {
+        let (root, archive) = (self.dir().join("image"), self.dir().join("image.tar"));
+        image_root(&root, &[Path::new(server), Path::new("/usr/sbin/dnsmasq")])?;
+        // dnsmasq looks up its user.
+        fs::write(root.join("etc/passwd"), "nobody:x:65534:65534::/:/bin/sh\n")?;
+        oci::write(&root, POD_IMAGE, &json!({ "Cmd": IDLE, "Env": ["PATH=/bin"] }), &archive)?;
+        Ok(archive)
     }
 
     /// Starts containerd and the kubelet on each node, with these image archives. One must contain [`POD_IMAGE`].

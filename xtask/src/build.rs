@@ -5,12 +5,15 @@ mod binaries;
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    process::{Command, Stdio},
+    thread,
 };
 
 use anyhow::{Context as _, Result, bail};
 
 pub(crate) use self::binaries::Tests;
 use crate::{
+    arch::Arch,
     project,
     setup::{self, Group},
 };
@@ -25,8 +28,20 @@ pub(crate) struct Options {
 
 /// Installs what is missing and builds the binary.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    setup::ensure(&[Group::Build])?;
+    install_toolchain(&[Group::Build], options.release)?;
     overlay(options.release)
+}
+
+/// Installs what is missing. Meanwhile, it compiles the dependencies of `overlay`, which need none of that.
+pub(crate) fn install_toolchain(groups: &[Group], release: bool) -> Result<()> {
+    if setup::has(&[Group::Build])? {
+        return setup::ensure(groups);
+    }
+    thread::scope(|scope| {
+        // It stops at the BPF programs. The next build continues there, and reports any other error.
+        scope.spawn(|| overlay_command(release, &["--keep-going"]).stderr(Stdio::null()).status());
+        setup::ensure(groups)
+    })
 }
 
 /// Links the C library statically, so that the binary runs on any distribution and in an empty image.
@@ -38,16 +53,36 @@ const AS_TESTS: &str = "as-tests,broken,reference";
 /// Builds the `overlay` binary; its build script compiles the BPF programs. The release build is static, so that it
 /// runs on any host and as the Docker plugin. Linking it takes minutes.
 pub(crate) fn overlay(release: bool) -> Result<()> {
-    let arguments: &[&str] = if release {
-        &["rustc", "--package", "overlay-user", "--bin", "overlay", "--release", "--", STATIC]
-    } else {
-        &["build", "--package", "overlay-user", "--features", AS_TESTS]
-    };
-    let status = project::cargo(arguments).status().context("cannot start cargo")?;
+    let status = overlay_command(release, &[]).status().context("cannot start cargo")?;
     if !status.success() {
         bail!("cannot build overlay; see the errors above");
     }
     Ok(())
+}
+
+fn overlay_command(release: bool, more: &[&str]) -> Command {
+    let mut cargo = project::cargo(&[if release { "rustc" } else { "build" }, "--package", "overlay-user"]);
+    cargo.args(more);
+    if release {
+        cargo.args(["--bin", "overlay", "--release", "--", STATIC]).env("RUSTFLAGS", project::remap_flag());
+    } else {
+        cargo.args(["--features", AS_TESTS]);
+    }
+    cargo
+}
+
+/// Builds the static release binary for an architecture; returns its path.
+pub(crate) fn release_for(arch: Arch) -> Result<PathBuf> {
+    if arch == Arch::HOST {
+        return static_binary(true);
+    }
+    let status = arch.cross_cargo(&["build", "--package", "overlay-user", "--release"]).status();
+    if !status.context("cannot start cargo")?.success() {
+        bail!("cannot build overlay for {arch}; see the errors above");
+    }
+    let binary = arch.cross_dir().join(arch.triple()).join("release/overlay");
+    check_static(&binary)?;
+    Ok(binary)
 }
 
 /// Builds a binary that needs no shared library, for images and packages; returns its path.
@@ -66,7 +101,7 @@ pub(crate) fn static_binary(release: bool) -> Result<PathBuf> {
 /// Rejects a binary that needs a dynamic loader (ELF program header `PT_INTERP`).
 fn check_static(binary: &Path) -> Result<()> {
     let bytes = fs::read(binary).with_context(|| format!("cannot read {}", binary.display()))?;
-    if bytes.windows(15).any(|window| window == b"/ld-linux-x86-6") {
+    if bytes[..bytes.len().min(4096)].windows(10).any(|window| window == b"/ld-linux-") {
         bail!("{} is not static", binary.display());
     }
     Ok(())

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use overlay_lab::{output_within, run};
 
-use crate::setup;
+use crate::{arch::Arch, setup};
 
 /// Timeout for one apt command.
 const TIMEOUT: Duration = Duration::from_mins(5);
@@ -24,7 +24,12 @@ pub(crate) struct Apt {
 impl Apt {
     /// Downloads the package lists of releases such as `forky` into a directory.
     pub(crate) fn of(releases: &[&str], dir: &Path) -> Result<Self> {
-        Self::with_lists("deb", releases, dir)
+        Self::for_arch(Arch::HOST, releases, dir)
+    }
+
+    /// Like `of`, with the packages of any architecture.
+    pub(crate) fn for_arch(arch: Arch, releases: &[&str], dir: &Path) -> Result<Self> {
+        Self::with_lists("deb", arch, releases, dir)
     }
 
     /// The host's own apt, with its downloads in a directory.
@@ -36,7 +41,8 @@ impl Apt {
 
     /// Downloads a release's source package into an empty directory; returns the path of its upstream tarball.
     pub(crate) fn source(release: &str, package: &str, dir: &Path) -> Result<PathBuf> {
-        Self::with_lists("deb-src", &[release], dir)?.get(&["source", "--download-only", package], dir)?;
+        Self::with_lists("deb-src", Arch::HOST, &[release], dir)?
+            .get(&["source", "--download-only", package], dir)?;
         let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
         files
             .find(|path| path.to_string_lossy().contains(".orig.tar."))
@@ -44,7 +50,7 @@ impl Apt {
     }
 
     /// `kind` is the first word of a line in `sources.list`.
-    fn with_lists(kind: &str, releases: &[&str], dir: &Path) -> Result<Self> {
+    fn with_lists(kind: &str, arch: Arch, releases: &[&str], dir: &Path) -> Result<Self> {
         let archive = archive()?;
         for subdir in ["lists/partial", "cache/archives/partial"] {
             fs::create_dir_all(dir.join(subdir))
@@ -53,7 +59,7 @@ impl Apt {
         let sources = releases.iter().map(|release| format!("{kind} {archive} {release} main\n"));
         fs::write(dir.join("sources.list"), sources.collect::<String>())?;
         fs::write(dir.join("status"), "")?;
-        fs::write(dir.join("apt.conf"), settings(dir))?;
+        fs::write(dir.join("apt.conf"), settings(arch, dir))?;
         let apt = Self { dir: dir.to_owned() };
         apt.get(&["update"], dir)?;
         Ok(apt)
@@ -128,12 +134,15 @@ fn debian(targets: &str) -> Option<String> {
 }
 
 /// apt settings that are added to the host's, which may name a proxy.
-fn settings(dir: &Path) -> String {
+fn settings(arch: Arch, dir: &Path) -> String {
     let dir = dir.display();
     format!(
         "#clear APT::Update;\n\
          # The sandbox user may have no access to the directory.\n\
          APT::Sandbox::User \"root\";\n\
+         #clear APT::Architectures;\n\
+         APT::Architecture \"{arch}\";\n\
+         APT::Architectures \"{arch}\";\n\
          Acquire::Languages \"none\";\n\
          Acquire::IndexTargets::deb::DEP-11::DefaultEnabled \"false\";\n\
          Dir::State::lists \"{dir}/lists\";\n\

@@ -3,9 +3,13 @@
 mod config;
 mod engine;
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result};
+use overlay_lab::remove_dir;
 
 pub(crate) use self::engine::engine;
 use crate::{
@@ -40,15 +44,14 @@ pub(crate) fn plugin(release: bool) -> Result<PathBuf> {
     // A plugin has no shared libraries. The binary is built first, so that a failed build keeps the previous plugin.
     let binary = build::static_binary(release)?;
     let dir = project::target_dir().join("docker/plugin");
-    let rootfs = dir.join("rootfs");
-    match fs::remove_dir_all(&dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(error).with_context(|| format!("cannot remove {}", dir.display()));
-        }
-        _ => fs::create_dir_all(&rootfs).with_context(|| format!("cannot create {}", rootfs.display()))?,
-    }
-    build::copy(&binary, &rootfs.join("overlay"))?;
-    let config = serde_json::to_string_pretty(&config::json())?;
-    fs::write(dir.join("config.json"), config + "\n").context("cannot write config.json")?;
+    write_plugin(&binary, &dir)?;
     Ok(dir)
+}
+
+/// Writes the plugin directory of a static binary.
+pub(crate) fn write_plugin(binary: &Path, dir: &Path) -> Result<()> {
+    remove_dir(dir)?;
+    build::copy(binary, &dir.join("rootfs/overlay"))?;
+    let config = serde_json::to_string_pretty(&config::json())?;
+    fs::write(dir.join("config.json"), config + "\n").context("cannot write config.json")
 }

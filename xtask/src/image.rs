@@ -7,7 +7,9 @@ use overlay_lab::{oci, remove_dir};
 use serde_json::json;
 
 use crate::{
-    build, project,
+    build,
+    package::Binary,
+    project,
     setup::{self, Group},
 };
 
@@ -25,9 +27,18 @@ pub(crate) fn run(options: &build::Options) -> Result<()> {
 
 /// Writes an image that has only this binary; returns the archive's path.
 pub(crate) fn write(binary: &Path) -> Result<PathBuf> {
-    let dir = project::target_dir().join("image");
-    let (root, archive) = (dir.join("root"), dir.join("overlay.tar"));
-    build::copy(binary, &root.join("usr/bin/overlay"))?;
+    let archive = project::target_dir().join("image/overlay.tar");
+    write_all(&[Binary::native(binary)], NAME, &archive)?;
+    Ok(archive)
+}
+
+/// Writes an image with each binary as an architecture.
+pub(crate) fn write_all(binaries: &[Binary<'_>], name: &str, archive: &Path) -> Result<()> {
+    let dir = archive.with_extension("roots");
+    let roots: Vec<_> = binaries.iter().map(|binary| dir.join(binary.arch.name())).collect();
+    for (binary, root) in binaries.iter().zip(&roots) {
+        build::copy(binary.path, &root.join("usr/bin/overlay"))?;
+    }
     let config = json!({
         "Entrypoint": ["/usr/bin/overlay"],
         "Cmd": ["agent"],
@@ -38,9 +49,10 @@ pub(crate) fn write(binary: &Path) -> Result<PathBuf> {
             "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
         },
     });
-    oci::write(&root, NAME, &config, &archive)?;
-    remove_dir(&root)?;
-    Ok(archive)
+    let roots: Vec<_> =
+        binaries.iter().zip(&roots).map(|(binary, root)| (binary.arch.name(), &**root)).collect();
+    oci::write_all(&roots, name, &config, archive)?;
+    remove_dir(&dir)
 }
 
 #[cfg(test)]
@@ -50,6 +62,6 @@ mod tests {
         let manifest = include_str!("../../deploy/kubernetes/overlay.yaml");
         let images: Vec<_> =
             manifest.lines().filter_map(|line| line.trim().strip_prefix("image: ")).collect();
-        assert_eq!(images, [super::NAME; 3]);
+        assert_eq!(images, [super::NAME; 4]);
     }
 }

@@ -1,12 +1,15 @@
 //! Development tasks: `cargo xtask COMMAND`. Each command first installs what it needs, and prints what it installs.
 
+mod arch;
 mod bench;
 mod build;
 mod check;
-mod deb;
+mod conda;
 mod debian;
+mod dist;
 mod docker;
 mod image;
+mod package;
 mod project;
 mod run;
 mod setup;
@@ -42,6 +45,8 @@ enum Command {
     Image(build::Options),
     /// Build the Debian package, in target/deb.
     Deb(build::Options),
+    /// Build a release for amd64 and arm64 in target/dist, and push it to a registry.
+    Dist(dist::Options),
     /// Check formatting, lints, docs, dependencies and project rules.
     Check(check::Options),
     /// Generate traffic between namespaces, for `run`.
@@ -58,7 +63,8 @@ fn main() -> ExitCode {
         Command::Bench(options) => bench::run(&options),
         Command::Docker(options) => docker::run(&options),
         Command::Image(options) => image::run(&options),
-        Command::Deb(options) => deb::run(&options),
+        Command::Deb(options) => package::deb::run(&options),
+        Command::Dist(options) => dist::run(&options),
         Command::Check(options) => check::run(&options),
         Command::Traffic(options) => traffic::run(&options),
     };

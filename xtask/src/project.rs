@@ -5,6 +5,7 @@ use std::{
     ffi::OsString,
     path::{Path, PathBuf},
     process::Command,
+    sync::LazyLock,
 };
 
 /// The root of the workspace.
@@ -30,6 +31,7 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root()).env("PATH", search_path());
     command.env("CARGO_TARGET_DIR", target_dir());
+    command.env("OVERLAY_COMMIT", commit());
     // Cargo sets these variables for xtask's own package. If they were passed on, build scripts that read them (ring's)
     // would rerun after every manual cargo command.
     let is_package_variable =
@@ -38,6 +40,26 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// The output of git in the workspace; `None` outside a repository.
+pub(crate) fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").current_dir(root()).args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The commit for `overlay --version`.
+fn commit() -> &'static str {
+    static COMMIT: LazyLock<String> = LazyLock::new(|| {
+        git(&["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"])
+            .unwrap_or_else(|| "unknown".into())
+    });
+    &COMMIT
+}
+
+/// The compiler flag that keeps the builder's home directory out of a binary.
+pub(crate) fn remap_flag() -> String {
+    format!("--remap-path-prefix={}=cargo", home("CARGO_HOME", ".cargo").join("registry").display())
 }
 
 /// Finds a command in the search path.

@@ -15,7 +15,7 @@ use serde_json::json;
 use self::{isolation::Isolation, matrix::Matrix, throughput::Throughput};
 use crate::{
     build, interrupt, project,
-    setup::{self, Group},
+    setup::Group,
     ui::{self, Progress},
 };
 
@@ -59,7 +59,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         bail!("network namespaces need root: run `cargo xtask run` as root");
     }
-    setup::ensure(&[Group::Build, Group::Lab])?;
+    build::install_toolchain(&[Group::Build, Group::Lab], false)?;
     // The debug build takes half the time and has the same BPF programs, which are what is measured.
     build::overlay(false)?;
     interrupt::catch()?;

@@ -36,6 +36,11 @@ pub(crate) fn run() -> Result<()> {
     ])
 }
 
+/// Whether the machine has what the groups need.
+pub(crate) fn has(groups: &[Group]) -> Result<bool> {
+    Ok(needs::missing(groups)?.is_empty())
+}
+
 /// Installs what the groups need and the machine lacks. Prints nothing if nothing is missing.
 pub(crate) fn ensure(groups: &[Group]) -> Result<()> {
     let missing = needs::missing(groups)?;

@@ -9,6 +9,7 @@ pub(crate) mod filters;
 mod host_software;
 pub(crate) mod kubernetes;
 mod output;
+mod release;
 mod runtimes;
 mod schedule;
 mod selection;
@@ -60,7 +61,7 @@ pub(crate) struct Options {
     /// Tier vm: run only the tests that need the Docker engine.
     #[arg(long, conflicts_with_all = ["full", "accept"])]
     services: bool,
-    /// Tier kubernetes: run only these steps, as in `--steps cluster_ip,node_port`.
+    /// Tiers kubernetes and release: run only these steps, as in `--steps cluster_ip,node_port`.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     steps: Vec<String>,
     #[command(flatten)]
@@ -86,7 +87,7 @@ impl Options {
             ("--accept", self.accept, &[Tier::Vm]),
             ("--services", self.services, &[Tier::Vm]),
             ("--kernel", self.kernel.is_some(), &[Tier::Vm, Tier::Encryption]),
-            ("--steps", !self.steps.is_empty(), &[Tier::Kubernetes]),
+            ("--steps", !self.steps.is_empty(), &[Tier::Kubernetes, Tier::Release]),
         ];
         for (option, is_given, tiers) in options.into_iter().chain(self.conformance.given()) {
             if is_given && !self.tier.is_some_and(|tier| tiers.contains(&tier)) {

@@ -39,6 +39,7 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-ebpf/src/packet/rewrite.rs", "changes packets with BPF helpers"),
     ("overlay-ebpf/src/trace.rs", "exports the sample rate by name"),
     ("overlay-user/src/kernel/datapath/bpf/batch.rs", "calls bpf(2) for batched map operations"),
+    ("overlay-user/src/kernel/datapath/bpf/features.rs", "calls bpf(2) to run a probe"),
     ("overlay-user/src/kernel/datapath/bpf/grace.rs", "calls bpf(2) for a map of maps"),
     ("overlay-user/src/kernel/datapath/bpf/events.rs", "polls a ring buffer"),
     ("overlay-user/src/kernel/datapath/bpf/multicast.rs", "polls a ring buffer"),

@@ -2,6 +2,7 @@
 //!
 //! Timings are meaningless under emulation; verdicts and counts are not.
 
+pub(crate) mod arm64;
 pub(crate) mod count;
 mod disk;
 mod engines;
@@ -11,7 +12,7 @@ mod machine;
 mod silence;
 mod taps;
 
-use std::{collections::BTreeMap, path::PathBuf, thread, time::Instant};
+use std::{collections::BTreeMap, path::PathBuf, process::Command, thread, time::Instant};
 
 use anyhow::{Context as _, Result, bail};
 use overlay_lab::budget::{self, Costs, Verdict};
@@ -222,10 +223,21 @@ fn script_line((name, filters): &Run) -> String {
 
 /// Boots a kernel and forwards the tests' output, prefixed with the kernel series.
 fn run_on(kernel: &Kernel, machine: Machine<'_>) -> Result<Outcome> {
+    run_in(machine::with_hub(), kernel, machine, |_| {})
+}
+
+/// Like `run_on`, in this QEMU. `observe` also sees each line.
+fn run_in(
+    qemu: Command,
+    kernel: &Kernel,
+    machine: Machine<'_>,
+    mut observe: impl FnMut(&str),
+) -> Result<Outcome> {
     let (series, start) = (kernel.series, Instant::now());
     let mut outcome = Outcome { release: kernel.release.clone(), ..Outcome::default() };
-    let faults = machine::run(kernel, machine, |line| {
+    let faults = machine::run(qemu, kernel, machine, |line| {
         println!("{series}  {line}");
+        observe(line);
         outcome.count.read(line);
         if let Some((program, count)) = verified(line) {
             outcome.instructions.insert(program, count);

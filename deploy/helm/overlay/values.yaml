@@ -1,5 +1,4 @@
 image:
-  # The name in the archive that `cargo xtask image` writes.
   repository: localhost/overlay
   # Defaults to the chart's appVersion.
   tag: ""
@@ -7,12 +6,14 @@ image:
 imagePullSecrets: []
 
 # Keys of [cluster.kubernetes] in overlay.toml: server, vni, mtu, encrypted, routing, healthz_port, allow_ips_annotation,
-# enforce_policies.
+# enforce_policies, migrate_from_flannel.
+# With migrate_from_flannel, the agent runs only on the nodes that are labelled overlay/network=overlay.
 # With enforce_policies (default false), the cluster's NetworkPolicies take effect, including those that exist already.
 # With routing: auto (default vxlan), nodes on one link exchange pod traffic without VXLAN headers where probes pass.
 # With allow_ips_annotation (default false), whoever can create a pod can give it additional source addresses.
 kubernetes: {}
-# Keys of [node] in overlay.toml: underlay_mode (default "auto"), xdp_load_balancing (default false).
+# Keys of [node] in overlay.toml: underlay_mode (default "auto"), xdp_load_balancing (default false), endpoints
+# (default "auto", which is veth).
 # With xdp_load_balancing, NodePorts and load balancer addresses bypass the host's firewall.
 node: {}
 # Keys of [firewall] in overlay.toml: routed_clients (default false), forward_rules (default true).
@@ -24,8 +25,11 @@ cni:
   # Where the container runtime looks for plugins and their configuration.
   binDir: /opt/cni/bin
   confDir: /etc/cni/net.d
-  # Install even if another configuration sorts first, as with Multus.
+  # Install beside another network plugin, such as Multus.
   allowOther: false
+
+# Mount a BPF file system on nodes that have none, as kind's may not. This needs a privileged init container.
+mountBpffs: false
 
 # /metrics, /healthz and /readyz on each node.
 metrics:

@@ -14,9 +14,10 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{endpoints::Bindings, health::Health, reconciler::Findings};
 use crate::{
+    cluster::{Cluster, PodCidrs},
     kernel::{
         datapath::{bpf::ConnectionTable, connections::State as ConnectionState},
-        netlink::{Host, device_index, host_routes::HostRoute},
+        netlink::{Host, device_index, foreign_routes::foreign_routes, host_routes::HostRoute},
     },
     problem::ProblemCode,
     tables::{Ifindex, state::State},
@@ -30,6 +31,8 @@ const SCAN_INTERVAL: Duration = Duration::from_mins(1);
 pub(super) struct HostRoutes {
     /// The routes assumed to be in the kernel. `None` before the first sync, or if they could not be read.
     installed: Option<BTreeSet<HostRoute>>,
+    /// The remote pod CIDRs to which another network plugin has a route; `None` if they must be read again.
+    contested: Option<BTreeSet<IpNet>>,
     /// The destinations of the retired routes.
     retired: BTreeSet<IpNet>,
     /// The scan that finds the retired routes without connections.
@@ -52,7 +55,10 @@ impl HostRoutes {
         health: &mut Health,
     ) {
         let Some(device) = pod_interface(network, bindings) else { return };
-        let Some(mut desired) = desired(network, state, device) else { return };
+        let Some(cluster) = state.cluster() else { return };
+        let Some(cidrs) = cluster.pod_cidrs.get(network) else { return };
+        let mut desired =
+            desired(cluster, cidrs, self.contested.get_or_insert_with(|| contested(cidrs)), device);
         if self.installed.is_none() {
             self.installed = host.host_routes().await.ok();
         }
@@ -95,6 +101,7 @@ impl HostRoutes {
 
     /// Reads the routes back from the kernel, so that the next `sync` repairs them.
     pub(super) async fn audit(&mut self, host: &Host, findings: &mut Findings, health: &Health) {
+        self.contested = None;
         let Some(expected) = self.installed.take() else { return };
         self.installed = host.host_routes().await.ok();
         if health.problem(ProblemCode::HostRoute).is_none()
@@ -131,13 +138,28 @@ pub(super) fn pod_interface(network: &str, bindings: &Bindings) -> Option<Ifinde
     device_index(&binding.ifname)
 }
 
+fn contested(cidrs: &PodCidrs) -> BTreeSet<IpNet> {
+    let remote: BTreeSet<IpNet> =
+        cidrs.others().map(|(subnet, ..)| subnet).chain(cidrs.unmigrated.clone()).collect();
+    let routes = foreign_routes().inspect_err(|error| tracing::warn!(%error, "cannot list the routes"));
+    routes.into_iter().flatten().map(|route| route.to).filter(|to| remote.contains(to)).collect()
+}
+
 /// The desired routes. Adjacent pod CIDRs are aggregated, so even a large cluster needs few.
-fn desired(network: &str, state: &State, device: Ifindex) -> Option<BTreeSet<HostRoute>> {
-    let cluster = state.cluster()?;
-    let blocks = cluster.pod_cidrs.get(network)?;
-    let mut all = IpNet::aggregate(&blocks.others().map(|(subnet, ..)| subnet).collect());
+///
+/// A contested one gets a route for each half. These win over the other plugin's route, which stays for the way back.
+fn desired(
+    cluster: &Cluster,
+    cidrs: &PodCidrs,
+    contested: &BTreeSet<IpNet>,
+    device: Ifindex,
+) -> BTreeSet<HostRoute> {
+    let (split, whole): (Vec<_>, Vec<_>) =
+        cidrs.others().map(|(subnet, ..)| subnet).partition(|subnet| contested.contains(subnet));
+    let mut all = IpNet::aggregate(&whole);
+    all.extend(split.iter().filter_map(|subnet| subnet.subnets(subnet.prefix_len() + 1).ok()).flatten());
     all.extend(cluster.services.values().flat_map(|service| &service.vips).map(|vip| IpNet::from(*vip)));
-    let gateways = blocks.own().gateways();
+    let gateways = cidrs.own().gateways();
     let via = |to: IpNet| gateways.iter().copied().find(|ip| ip.is_ipv4() == to.addr().is_ipv4());
-    Some(all.into_iter().filter_map(|to| Some(HostRoute { to, via: via(to)?, device })).collect())
+    all.into_iter().filter_map(|to| Some(HostRoute { to, via: via(to)?, device })).collect()
 }

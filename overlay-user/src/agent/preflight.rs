@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use rustix::{
     fs::statfs,
     mount::{MountFlags, mount},
@@ -12,10 +12,14 @@ use rustix::{
 use crate::{
     config::{EndpointDevice, Hooks},
     kernel::{
-        datapath::bpf::AttachMode,
-        netlink::{Host, veth::Pair},
+        datapath::bpf::{AttachMode, features},
+        netlink::{
+            Host,
+            veth::{NetkitSupport, Pair},
+        },
         version,
     },
+    util::words::list,
 };
 
 /// `BPF_FS_MAGIC`.
@@ -24,12 +28,16 @@ const BPFFS: i64 = 0xcafe_4a11;
 const MOUNT_POINT: &str = "/sys/fs/bpf";
 /// Where a container sees the host's BPF file system.
 const HOST_MOUNT_POINT: &str = "/host/sys/fs/bpf";
+const NO_BPFFS: &str = "the host has no BPF file system; mount one on the host: mount -t bpf bpf /sys/fs/bpf";
 /// Capabilities that are needed, and their numbers (`linux/capability.h`).
 const CAPABILITIES: [(&str, u32); 3] = [("CAP_NET_ADMIN", 12), ("CAP_PERFMON", 38), ("CAP_BPF", 39)];
 
-/// Checks the kernel version, the capabilities and the BPF file system, which it mounts if necessary.
+/// Checks the kernel's features, the capabilities and the BPF file system, which it mounts if necessary.
 pub(super) fn check(pin_dir: &Path) -> anyhow::Result<()> {
-    check_kernel(&version::release())?;
+    check_kernel(&version::release(), &features::missing())?;
+    if let Some(warning) = untested_kernel() {
+        tracing::warn!("{warning}");
+    }
     check_own_capabilities()?;
     if lacks_bpffs(pin_dir)? {
         mount("bpf", MOUNT_POINT, "bpf", MountFlags::empty(), None).with_context(|| {
@@ -42,10 +50,34 @@ pub(super) fn check(pin_dir: &Path) -> anyhow::Result<()> {
 /// The checks of `check`, each with its name. They change nothing.
 pub(crate) fn results(pin_dir: &Path) -> [(&'static str, anyhow::Result<()>); 3] {
     [
-        ("kernel", check_kernel(&version::release())),
+        ("kernel", check_kernel(&version::release(), &features::missing())),
         ("capabilities", check_own_capabilities()),
         ("BPF file system", lacks_bpffs(pin_dir).map(drop)),
     ]
+}
+
+/// Checks a host from a container that is to install the agent. Such an agent cannot mount a BPF file system.
+pub(crate) fn check_host(pin_dir: &Path) -> anyhow::Result<()> {
+    check_kernel(&version::release(), &features::missing())?;
+    ensure!(is_bpffs(pin_dir)?, NO_BPFFS);
+    Ok(())
+}
+
+/// Mounts a BPF file system on the host's mount point, as a container sees it, unless there is one.
+pub(crate) fn mount_host_bpffs() -> anyhow::Result<()> {
+    if !is_bpffs(Path::new(HOST_MOUNT_POINT))? {
+        mount("bpf", HOST_MOUNT_POINT, "bpf", MountFlags::empty(), None)
+            .with_context(|| format!("cannot mount a BPF file system at {HOST_MOUNT_POINT}"))?;
+    }
+    Ok(())
+}
+
+/// A warning, if the kernel is older than the tested ones.
+pub(crate) fn untested_kernel() -> Option<String> {
+    let (release, (major, minor)) = (version::release(), version::OLDEST_TESTED);
+    version::is_untested(&release).then(|| {
+        format!("kernel {release} is older than {major}.{minor}, the oldest tested one; its verifier may refuse the programs")
+    })
 }
 
 fn check_own_capabilities() -> anyhow::Result<()> {
@@ -66,47 +98,49 @@ pub(super) fn disable_core_dumps() {
 
 /// Chooses between tcx and clsact for this kernel.
 pub(super) fn attach_mode(hooks: Hooks) -> anyhow::Result<AttachMode> {
-    choose(hooks, &version::release())
+    choose(hooks, features::has_tcx())
 }
 
-fn choose(hooks: Hooks, release: &str) -> anyhow::Result<AttachMode> {
+fn choose(hooks: Hooks, has_tcx: bool) -> anyhow::Result<AttachMode> {
     match hooks {
-        Hooks::Auto | Hooks::Tcx if version::at_least(release, version::TCX) => Ok(AttachMode::Tcx),
+        Hooks::Auto | Hooks::Tcx if has_tcx => Ok(AttachMode::Tcx),
         Hooks::Auto | Hooks::Clsact => Ok(AttachMode::Clsact),
-        Hooks::Tcx => bail!(
-            "kernel {release} has no tcx links, which came with Linux {}.{}; set node.hooks = \"auto\"",
-            version::TCX.0,
-            version::TCX.1
-        ),
+        Hooks::Tcx => {
+            bail!("this kernel has no tcx links, which came with Linux 6.6; set node.hooks = \"auto\"")
+        }
     }
 }
 
 /// Chooses between veth and netkit for this kernel.
-pub(super) async fn device_type(endpoints: EndpointDevice, host: &Host) -> anyhow::Result<Pair> {
-    let release = version::release();
-    let use_netkit = match endpoints {
-        EndpointDevice::Veth => false,
-        EndpointDevice::Netkit => true,
+pub(super) async fn device_type(
+    endpoints: EndpointDevice,
+    has_pods: bool,
+    host: &Host,
+) -> anyhow::Result<Pair> {
+    // Any pod may ask for Kata Containers, which cannot use netkit (kata-containers#12159).
+    if endpoints == EndpointDevice::Veth || endpoints == EndpointDevice::Auto && has_pods {
+        return Ok(Pair::Veth);
+    }
+    let support = host.netkit_support().await.context("cannot check whether the kernel supports netkit")?;
+    match (support, endpoints == EndpointDevice::Netkit) {
+        (NetkitSupport::WithHeadroom, _) | (NetkitSupport::Basic, true) => Ok(Pair::Netkit),
         // Without headroom the kernel copies each packet's buffer, which costs more than netkit saves.
-        EndpointDevice::Auto => version::at_least(&release, version::NETKIT_HEADROOM),
-    };
-    if use_netkit && host.has_netkit().await.context("cannot check whether the kernel supports netkit")? {
-        return Ok(Pair::Netkit);
+        (NetkitSupport::Basic | NetkitSupport::None, false) => Ok(Pair::Veth),
+        (NetkitSupport::None, true) => bail!(
+            "kernel {} has no netkit, which came with Linux 6.7 (CONFIG_NETKIT); set node.endpoints = \"auto\"",
+            version::release()
+        ),
     }
-    if endpoints == EndpointDevice::Netkit {
-        bail!(
-            "kernel {release} has no netkit, which came with Linux 6.7 (CONFIG_NETKIT); set node.endpoints = \"auto\""
-        );
-    }
-    Ok(Pair::Veth)
 }
 
-/// Refuses a kernel that is too old.
-fn check_kernel(release: &str) -> anyhow::Result<()> {
-    if !version::at_least(release, version::OLDEST) {
-        let (major, minor) = version::OLDEST;
-        bail!("kernel {release} is too old; Linux {major}.{minor} or newer is needed");
-    }
+/// Refuses a kernel that lacks a feature.
+fn check_kernel(release: &str, missing: &[&str]) -> anyhow::Result<()> {
+    let (major, minor) = version::OLDEST_TESTED;
+    ensure!(
+        missing.is_empty(),
+        "kernel {release} lacks {}; run Linux {major}.{minor} or newer",
+        list(missing)
+    );
     Ok(())
 }
 
@@ -131,7 +165,7 @@ fn lacks_bpffs(pin_dir: &Path) -> anyhow::Result<bool> {
     }
     // A mount created in the container would disappear with the container, and so would the pinned datapath.
     if pin_dir.starts_with(HOST_MOUNT_POINT) {
-        bail!("the host has no BPF file system; mount one on the host: mount -t bpf bpf {MOUNT_POINT}");
+        bail!(NO_BPFFS);
     }
     if !pin_dir.starts_with(MOUNT_POINT) {
         bail!(
@@ -154,23 +188,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_kernel_is_named_with_the_version_needed() {
-        let error = check_kernel("5.15.0-31-generic").expect_err("too old").to_string();
-        assert_eq!(error, "kernel 5.15.0-31-generic is too old; Linux 6.1 or newer is needed");
-        check_kernel("6.1.0-31-cloud-amd64").expect("new enough");
-        check_kernel("7.0-rc1").expect("new enough");
-        check_kernel("unknown").expect("no number");
+    fn a_kernel_is_refused_by_its_features_and_not_by_its_number() {
+        check_kernel("5.14.0-427.el9", &[]).expect("it has backports");
+        let error = check_kernel("6.8.0", &["bpf_loop"]).expect_err("it lacks a helper").to_string();
+        assert_eq!(error, "kernel 6.8.0 lacks bpf_loop; run Linux 6.1 or newer");
     }
 
     #[test]
     fn the_attach_mode_depends_on_the_kernel() {
-        let attach_mode = |hooks, release| choose(hooks, release).map_err(|error| error.to_string());
-        assert_eq!(attach_mode(Hooks::Auto, "6.6.1"), Ok(AttachMode::Tcx));
-        assert_eq!(attach_mode(Hooks::Auto, "6.5.13-generic"), Ok(AttachMode::Clsact));
-        assert_eq!(attach_mode(Hooks::Clsact, "6.18.0"), Ok(AttachMode::Clsact));
-        assert!(
-            attach_mode(Hooks::Tcx, "6.5.13").is_err_and(|error| error.contains("node.hooks = \"auto\""))
-        );
+        let attach_mode = |hooks, has_tcx| choose(hooks, has_tcx).map_err(|error| error.to_string());
+        assert_eq!(attach_mode(Hooks::Auto, true), Ok(AttachMode::Tcx));
+        assert_eq!(attach_mode(Hooks::Auto, false), Ok(AttachMode::Clsact));
+        assert_eq!(attach_mode(Hooks::Clsact, true), Ok(AttachMode::Clsact));
+        assert!(attach_mode(Hooks::Tcx, false).is_err_and(|error| error.contains("node.hooks = \"auto\"")));
     }
 
     #[test]

@@ -73,7 +73,8 @@ impl Agent {
     ) -> anyhow::Result<Self> {
         let host = Host::open().context("cannot read the network configuration")?;
         let underlay = UnderlayManager::open(&paths.state_dir, config, &host).await?;
-        let pair = preflight::device_type(config.node.endpoints, &host).await?;
+        let pair =
+            preflight::device_type(config.node.endpoints, capabilities.pod_network.is_some(), &host).await?;
         let endpoints = Endpoints::open(&paths.state_dir, pair);
         let reconciler = Reconciler::new(Bpf::open(&paths.pin_dir, options)?)?;
         let keys = PrivateKeys::open(&paths.state_dir)?;

@@ -2,14 +2,16 @@
 
 use super::types::ErrorBody;
 use crate::util::fds::send_with_fds;
+use async_trait::async_trait;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, StatusCode, body::Bytes, header};
 use hyper_util::rt::TokioIo;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
-    io,
+    fmt, io,
     os::fd::BorrowedFd,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 use tokio::net::UnixStream;
@@ -20,10 +22,27 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for attaching a container.
 pub const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A client of the agent that listens on one socket.
+/// A client of one agent.
 #[derive(Clone, Debug)]
-pub struct Client {
-    socket: PathBuf,
+pub struct Client(Transport);
+
+#[derive(Clone, Debug)]
+enum Transport {
+    Socket(PathBuf),
+    Relay(Arc<dyn Relay>),
+}
+
+/// A path to an agent on another host.
+#[async_trait]
+pub(crate) trait Relay: fmt::Debug + Send + Sync {
+    /// Sends a request, and returns the status and body of the response.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<(StatusCode, Bytes), ClientError>;
 }
 
 /// A failed API request.
@@ -59,7 +78,12 @@ pub enum ClientError {
 impl Client {
     /// A client of the agent that listens on `socket`. Nothing is sent yet.
     pub fn new(socket: impl Into<PathBuf>) -> Self {
-        Self { socket: socket.into() }
+        Self(Transport::Socket(socket.into()))
+    }
+
+    /// A client of the agent behind a relay. It passes no file descriptors.
+    pub(crate) fn through(relay: Arc<dyn Relay>) -> Self {
+        Self(Transport::Relay(relay))
     }
 
     /// Sends a GET request.
@@ -110,8 +134,7 @@ impl Client {
         fds: &[BorrowedFd<'_>],
         timeout: Duration,
     ) -> Result<Bytes, ClientError> {
-        let result = tokio::time::timeout(timeout, self.send(method, path, body, fds)).await;
-        let (status, body) = result.map_err(|_| ClientError::TimedOut(timeout))??;
+        let (status, body) = self.send(method, path, body, fds, timeout).await?;
         if status.is_success() {
             return Ok(body);
         }
@@ -122,48 +145,64 @@ impl Client {
         Err(ClientError::Refused { status: status.as_u16(), message })
     }
 
-    async fn send(
+    /// Sends a request, and returns the status and body of any response.
+    pub(crate) async fn send(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
         fds: &[BorrowedFd<'_>],
+        timeout: Duration,
     ) -> Result<(StatusCode, Bytes), ClientError> {
-        let broken = |error: &dyn std::error::Error| ClientError::Broken(error.to_string());
-        let stream = UnixStream::connect(&self.socket).await.map_err(|error| self.connect_error(&error))?;
-        if !fds.is_empty() {
-            // `SCM_RIGHTS` needs at least one byte of data, and a server skips an empty line before a request (RFC 9112
-            // section 2.2). The send buffer of a new connection has room for it.
-            send_with_fds(&stream, b"\r\n", fds).map_err(|error| broken(&error))?;
+        match &self.0 {
+            Transport::Socket(socket) => {
+                let request = Request::builder().method(method).uri(path);
+                let result = tokio::time::timeout(timeout, exchange(socket, request, body, fds)).await;
+                result.map_err(|_| ClientError::TimedOut(timeout))?
+            }
+            Transport::Relay(relay) => relay.send(method, path, body, timeout).await,
         }
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| broken(&error))?;
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, "overlay")
-            .header(header::CONNECTION, "close")
-            .body(Full::new(body))
-            .map_err(|error| broken(&error))?;
-        let exchange = async {
-            let response = sender.send_request(request).await?;
-            let status = response.status();
-            Ok((status, response.into_body().collect().await?.to_bytes()))
-        };
-        let (result, _closed) = tokio::join!(exchange, connection);
-        result.map_err(|error: hyper::Error| broken(&error))
     }
+}
 
-    fn connect_error(&self, error: &io::Error) -> ClientError {
-        let kind = error.kind();
-        if kind == io::ErrorKind::NotFound || kind == io::ErrorKind::ConnectionRefused {
-            ClientError::NotRunning(self.socket.clone())
-        } else if kind == io::ErrorKind::PermissionDenied {
-            ClientError::Permission(self.socket.clone(), group_of(&self.socket))
-        } else {
-            ClientError::Broken(error.to_string())
-        }
+/// Sends one HTTP request over a Unix socket.
+pub(crate) async fn exchange(
+    socket: &Path,
+    request: hyper::http::request::Builder,
+    body: Bytes,
+    fds: &[BorrowedFd<'_>],
+) -> Result<(StatusCode, Bytes), ClientError> {
+    let broken = |error: &dyn std::error::Error| ClientError::Broken(error.to_string());
+    let stream = UnixStream::connect(socket).await.map_err(|error| connect_error(socket, &error))?;
+    if !fds.is_empty() {
+        // `SCM_RIGHTS` needs at least one byte of data, and a server skips an empty line before a request (RFC 9112
+        // section 2.2). The send buffer of a new connection has room for it.
+        send_with_fds(&stream, b"\r\n", fds).map_err(|error| broken(&error))?;
+    }
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error))?;
+    let request = request
+        .header(header::HOST, "overlay")
+        .header(header::CONNECTION, "close")
+        .body(Full::new(body))
+        .map_err(|error| broken(&error))?;
+    let exchange = async {
+        let response = sender.send_request(request).await?;
+        let status = response.status();
+        Ok((status, response.into_body().collect().await?.to_bytes()))
+    };
+    let (result, _closed) = tokio::join!(exchange, connection);
+    result.map_err(|error: hyper::Error| broken(&error))
+}
+
+fn connect_error(socket: &Path, error: &io::Error) -> ClientError {
+    let kind = error.kind();
+    if kind == io::ErrorKind::NotFound || kind == io::ErrorKind::ConnectionRefused {
+        ClientError::NotRunning(socket.to_owned())
+    } else if kind == io::ErrorKind::PermissionDenied {
+        ClientError::Permission(socket.to_owned(), group_of(socket))
+    } else {
+        ClientError::Broken(error.to_string())
     }
 }
 

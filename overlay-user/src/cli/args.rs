@@ -11,10 +11,11 @@ mod policy;
 mod publish;
 mod route;
 mod service;
+mod swarm;
 
 pub(super) use self::{
     connections::Connections,
-    diagnose::{Capture, Check, Explain, Ui},
+    diagnose::{Capture, Check, Explain, Remote, SendProbe, Ui},
     docker::{Docker, Gc},
     flows::Flows,
     key::Key,
@@ -23,6 +24,7 @@ pub(super) use self::{
     publish::{Publish, PublishAdd},
     route::{Pair, Route},
     service::{Service, ServiceAdd, ServiceUpdate},
+    swarm::{Rollout, Swarm},
 };
 use crate::{agent::AgentArgs, api::types::Table, paths::Paths};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -92,7 +94,9 @@ pub(super) enum Command {
     #[command(after_help = flows::HELP)]
     Flows(Flows),
     /// Send a probe from a container, and name where and why it stops (exit code 0 if it gets a reply)
-    #[command(after_help = "Example: overlay explain web db 5432")]
+    #[command(
+        after_help = "Example: overlay explain web db 5432\n         overlay explain --kubernetes shop/web shop/db 5432"
+    )]
     Explain(Explain),
     /// Check this host, or the cluster if the agent runs (exit code 0 if nothing fails)
     #[command(after_help = "Example: overlay check --bundle report.json")]
@@ -121,6 +125,9 @@ pub(super) enum Command {
     /// Run the Docker network driver and clean up orphaned resources
     #[command(subcommand, after_help = "Example: overlay docker serve")]
     Docker(Docker),
+    /// Install, upgrade and uninstall the plugin on all nodes of a swarm
+    #[command(subcommand, after_help = "Example: overlay swarm install $REGISTRY")]
+    Swarm(Swarm),
     /// Set up and clean up a Kubernetes node (used by the DaemonSet)
     #[command(subcommand, after_help = "Example: overlay kubernetes install-plugin")]
     Kubernetes(crate::daemonset::Step),
@@ -133,6 +140,12 @@ pub(super) enum Command {
         /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
+    /// Pass requests from standard input to the agent, for `--kubernetes`
+    #[command(hide = true)]
+    Relay,
+    /// Send the probe of `explain`, for `--kubernetes`
+    #[command(hide = true)]
+    Probe(SendProbe),
     /// Write a man page for each command into a directory
     #[command(hide = true)]
     ManPages { dir: PathBuf },

@@ -4,9 +4,7 @@
 //! frames come from the agent, and appear on a second interface.
 
 use std::{
-    fs::OpenOptions,
     io::{self, IsTerminal as _, Write},
-    os::unix::fs::OpenOptionsExt as _,
     thread,
     time::{Duration, SystemTime},
 };
@@ -32,8 +30,10 @@ use tokio::{
 };
 
 use super::{
+    agents::Agents,
     args::Capture,
     container::{self, Interface},
+    kubernetes::Cluster,
     output::print_error,
 };
 use crate::{
@@ -42,39 +42,74 @@ use crate::{
         types::{DroppedFrame, EndpointInfo, FrameQuery},
     },
     kernel::traffic::Tap,
-    util::words::quoted,
+    util::{files, words::quoted},
 };
 
 /// The longest frame that Wireshark reads.
 const SNAPLEN: u32 = 262_144;
 /// Packets that wait to be written. Beyond them the kernel drops its copies, so a slow reader delays no packet.
 const QUEUE: usize = 256;
+/// The longest capture through the API server. Its pod must end even if this command is killed.
+const MAX_POD_DURATION: Duration = Duration::from_hours(24);
 /// The directions in the option `epb_flags`.
 const INBOUND: u32 = 1;
 const OUTBOUND: u32 = 2;
 
 type Packet = EnhancedPacketBlock<'static>;
 
-pub(super) async fn run(client: &Client, args: &Capture) -> Result<String> {
+pub(super) async fn run(agents: &Agents, args: &Capture) -> Result<String> {
     ensure!(
         args.write.is_some() || !io::stdout().is_terminal(),
         "pcapng is binary; add -w FILE, or pipe it to `tshark -r -`"
     );
-    let endpoints: Vec<EndpointInfo> = client.get("/v1/endpoints").await?;
-    let found = container::local(&endpoints, &args.name)?;
+    let endpoints = agents.endpoints().await?;
+    let name = agents.qualify(&args.name, |name| !container::matching(&endpoints, name).is_empty());
+    let found = container::local(&endpoints, &name)?;
     let [endpoint] = found[..] else { return Err(container::ambiguous(&args.name, &found)) };
+    let result = match &agents.kubernetes {
+        Some(cluster) => capture_in_pod(cluster, endpoint, args).await,
+        None => capture(&agents.home, endpoint, args).await,
+    };
+    let is_closed = |error: &anyhow::Error| {
+        error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    };
+    result.or_else(|error| if is_closed(&error) { Ok(()) } else { Err(error) }).map(|()| String::new())
+}
+
+fn open_output(args: &Capture) -> Result<Box<dyn Write>> {
+    let Some(path) = &args.write else { return Ok(Box::new(io::stdout())) };
+    Ok(Box::new(files::create_private(path).with_context(|| format!("cannot create {}", path.display()))?))
+}
+
+/// Runs the same command in a temporary pod on the endpoint's node.
+async fn capture_in_pod(cluster: &Cluster, endpoint: &EndpointInfo, args: &Capture) -> Result<()> {
+    let duration = args.duration.unwrap_or(MAX_POD_DURATION).min(MAX_POD_DURATION);
+    let limits = [
+        format!("--duration={}ms", duration.as_millis()),
+        format!("--count={}", args.count.unwrap_or(u64::MAX)),
+    ];
+    let mut arguments = vec!["capture", &endpoint.ips[0], &limits[0], &limits[1]];
+    arguments.extend(args.dropped.then_some("--dropped"));
+    let pod = cluster.node_pod(&endpoint.node, duration).await?;
+    match open_output(args) {
+        Ok(mut output) => {
+            print_error(&format!("capturing on {}", quoted(container::name(endpoint))));
+            pod.run(&arguments, &mut output).await
+        }
+        Err(error) => {
+            pod.delete().await;
+            Err(error)
+        }
+    }
+}
+
+async fn capture(client: &Client, endpoint: &EndpointInfo, args: &Capture) -> Result<()> {
     let Interface { namespace, link } = Interface::find(client, endpoint).await?;
     let tap = (!args.dropped)
         .then(|| namespace.enter(|| Tap::open(&link.name)))
         .transpose()
         .context("cannot open a packet socket")?;
-    let output: Box<dyn Write> = match &args.write {
-        Some(path) => {
-            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
-            Box::new(file.with_context(|| format!("cannot create {}", path.display()))?)
-        }
-        None => Box::new(io::stdout()),
-    };
+    let output = open_output(args)?;
     let (sender, packets) = mpsc::channel(QUEUE);
     let (start, mut count) = (now(), 0);
     if let Some(tap) = tap {
@@ -89,10 +124,7 @@ pub(super) async fn run(client: &Client, args: &Capture) -> Result<String> {
         _ = ctrl_c() => Ok(()),
     };
     print_error(&format!("{count} packets captured"));
-    let is_closed = |error: &anyhow::Error| {
-        error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
-    };
-    result.or_else(|error| if is_closed(&error) { Ok(()) } else { Err(error) }).map(|()| String::new())
+    result
 }
 
 fn now() -> Duration {

@@ -7,12 +7,9 @@ mod host;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::{args::Check, table::table};
+use super::{agents::Agents, args::Check, table::table};
 use crate::{
-    api::{
-        client::{Client, ClientError},
-        types::Status,
-    },
+    api::{client::ClientError, types::Status},
     paths::Paths,
 };
 
@@ -51,9 +48,10 @@ impl Finding {
     }
 }
 
-pub(super) async fn run(paths: &Paths, client: &Client, args: &Check) -> Result<Vec<Finding>> {
+pub(super) async fn run(paths: &Paths, agents: &Agents, args: &Check) -> Result<Vec<Finding>> {
+    let client = &agents.home;
     let findings = match client.get::<Status>("/v1/status").await {
-        Ok(status) => cluster::check(client, &status).await?,
+        Ok(status) => cluster::check(agents, &status).await?,
         Err(ClientError::NotRunning(_)) => host::check(paths).await,
         Err(error) => vec![Finding::new("agent", Err(error.into()))],
     };

@@ -1,12 +1,13 @@
 //! Commands that call the agent's API.
 
 use super::{
+    agents::Agents,
     args::{
         self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Node, Output,
         Prefix,
     },
-    capture, check, connections, explain, flows, key, network, output, policy, publish, resource, route,
-    service, status, ui,
+    capture, check, connections, explain, flows, key, kubernetes, network, output, policy, publish, resource,
+    route, service, status, ui,
 };
 use crate::{
     api::{
@@ -26,7 +27,7 @@ use serde::de::DeserializeOwned;
 use std::{future::Future, io, path, process::ExitCode};
 
 /// Runs `work` to completion on this thread.
-fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+pub(super) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
     runtime.block_on(work)
@@ -63,18 +64,21 @@ pub(super) fn ping(paths: &Paths, args: &args::Ping) -> anyhow::Result<(String, 
 
 /// `overlay explain`: returns the output and the exit code.
 pub(super) fn explain(paths: &Paths, args: &args::Explain) -> anyhow::Result<(String, ExitCode)> {
-    let explanation = block_on(explain::run(&client(paths), args))?;
+    let explanation =
+        block_on(async { explain::run(Agents::connect(client(paths), &args.remote).await?, args).await })?;
     Ok((output::render(args.output, &explanation, explain::to_text)?, exit_code(explanation.is_reached())))
 }
 
 /// `overlay check`: returns the output and the exit code.
 pub(super) fn check(paths: &Paths, args: &args::Check) -> anyhow::Result<(String, ExitCode)> {
-    let results = block_on(check::run(paths, &client(paths), args))?;
+    let results = block_on(async {
+        check::run(paths, &Agents::connect(client(paths), &args.remote).await?, args).await
+    })?;
     let code = exit_code(!results.iter().any(check::Finding::has_failed));
     Ok((output::render(args.output, &results, |results| check::to_text(results))?, code))
 }
 
-fn exit_code(is_success: bool) -> ExitCode {
+pub(super) fn exit_code(is_success: bool) -> ExitCode {
     if is_success { ExitCode::SUCCESS } else { ExitCode::from(super::FAILED) }
 }
 
@@ -115,9 +119,11 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             }
             Command::Ipam(command) => ipam(&client, command).await,
             Command::Connections(args) => connections::run(&client, args).await,
-            Command::Capture(args) => capture::run(&client, args).await,
-            Command::Flows(args) => flows::run(&client, args).await,
-            Command::Ui(args) => ui::run(&client, args).await,
+            Command::Capture(args) => capture::run(&Agents::connect(client, &args.remote).await?, args).await,
+            Command::Flows(args) => flows::run(&Agents::connect(client, &args.remote).await?, args).await,
+            Command::Ui(args) => ui::run(&Agents::connect(client, &args.remote).await?, args).await,
+            Command::Relay => kubernetes::serve_relay(&client).await,
+            Command::Probe(args) => explain::send_probe(&client, args).await,
             Command::Drops(args) => drops(&client, args).await,
             Command::Dump(args) => dump(&client, args).await,
             Command::Agent(_)
@@ -128,6 +134,7 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             | Command::Check(_)
             | Command::Upgrade { .. }
             | Command::Docker(_)
+            | Command::Swarm(_)
             | Command::Uninstall
             | Command::Completion { .. }
             | Command::Kubernetes(_)

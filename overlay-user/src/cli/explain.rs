@@ -2,28 +2,32 @@
 
 mod cause;
 mod path;
+mod probe;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use serde::Serialize;
 use tokio::time::sleep;
 
+pub(super) use self::probe::send_probe;
 use self::{
     cause::{Cause, Evidence},
     path::{Directory, Path},
+    probe::Prober,
 };
 use super::{
+    agents::Agents,
     args::Explain,
-    container::{self, Interface},
+    container,
     flows::{Nodes, describe},
     table::fields,
 };
 use crate::{
     api::{
-        client::{Client, segment},
+        client::segment,
         types::{EndpointInfo, Flow, Ping, Problem},
     },
     kernel::traffic::Outcome,
@@ -56,17 +60,19 @@ impl Explanation {
     }
 }
 
-pub(super) async fn run(client: &Client, args: &Explain) -> Result<Explanation> {
-    let directory = Directory::fetch(client).await?;
-    if !directory.dead_nodes.is_empty() && directory.lacks(&args.to) {
+pub(super) async fn run(mut agents: Agents, args: &Explain) -> Result<Explanation> {
+    let directory = Directory::fetch(&agents).await?;
+    let [from, to] = [&args.from, &args.to].map(|name| agents.qualify(name, |name| !directory.lacks(name)));
+    if !directory.dead_nodes.is_empty() && directory.lacks(&to) {
         let cause = cause::of_dead_nodes(&args.to, &directory.dead_nodes);
         return Ok(Explanation { from: args.from.clone(), to: args.to.clone(), flows: Vec::new(), cause });
     }
-    let path = directory.path(&args.from, &args.to, args.port)?;
+    let path = directory.path(&from, &to, args.port)?;
+    agents.home = agents.of(&path.from.node);
     let (flows, cause) = if let Some(cause) = cause::without_probe(&path) {
         (Vec::new(), cause)
     } else {
-        let evidence = collect(client, &path).await?;
+        let evidence = collect(&agents, &path).await?;
         let cause = cause::find(&path, &evidence);
         (evidence.flows, cause)
     };
@@ -76,18 +82,29 @@ pub(super) async fn run(client: &Client, args: &Explain) -> Result<Explanation> 
     Ok(Explanation { from, to: format!("{}{at}, {}", path.to, path.probe), flows, cause })
 }
 
-async fn collect(client: &Client, path: &Path) -> Result<Evidence> {
-    let source = Interface::find(client, &path.from).await?;
-    let mut nodes = Nodes::new(client, true).await?;
+/// Starts to record on the nodes of the path, and skips what they have seen so far.
+async fn record(agents: &Agents, path: &Path) -> Result<Nodes> {
+    let mut nodes = Nodes::new(agents, true, None).await?;
     nodes.keep(|node| node == path.from.node || path.servers.iter().any(|server| server.node == node));
-    nodes.record(client, RECORDING, true).await?;
-    nodes.flows(client).await?;
-    let outcome =
-        source.namespace.enter(|| path.probe.send(path.address)).context("cannot send the probe")?;
-    let mut evidence = Evidence { outcome, is_source_up: source.link.operational, ..Evidence::default() };
+    nodes.record(RECORDING, true).await?;
+    nodes.flows(agents).await?;
+    Ok(nodes)
+}
+
+async fn collect(agents: &Agents, path: &Path) -> Result<Evidence> {
+    let source = Prober::open(agents, &path.from).await?;
+    let mut nodes = match record(agents, path).await {
+        Ok(nodes) => nodes,
+        Err(error) => {
+            source.close().await;
+            return Err(error);
+        }
+    };
+    let probe::Observation { is_up, outcome } = source.run(Some((path.address, path.probe))).await?;
+    let mut evidence = Evidence { outcome, is_source_up: is_up, ..Evidence::default() };
     for wait in EVENT_POLLS {
         sleep(wait).await;
-        for flow in nodes.flows(client).await?.into_iter().filter(|flow| path.has(flow)) {
+        for flow in nodes.flows(agents).await?.into_iter().filter(|flow| path.has(flow)) {
             evidence.flows.retain(|old| (&old.node, old.id) != (&flow.node, flow.id));
             evidence.flows.push(flow);
         }
@@ -99,25 +116,32 @@ async fn collect(client: &Client, path: &Path) -> Result<Evidence> {
     evidence.unasked =
         nodes.asked.iter().filter(|node| node.last.is_none()).map(|node| node.name.clone()).collect();
     if outcome != Outcome::Replied {
-        examine_server(client, path, &mut evidence).await?;
+        examine_server(agents, path, &mut evidence).await?;
     }
     Ok(evidence)
 }
 
 /// Adds the state of the path to the server, and of its interface.
-async fn examine_server(client: &Client, path: &Path, evidence: &mut Evidence) -> Result<()> {
-    let problems =
-        async |node: &str| client.get::<Vec<Problem>>(&format!("/v1/nodes/{}/problems", segment(node))).await;
+async fn examine_server(agents: &Agents, path: &Path, evidence: &mut Evidence) -> Result<()> {
+    let problems = async |node: &str| {
+        agents.of(node).get::<Vec<Problem>>(&format!("/v1/nodes/{}/problems", segment(node))).await
+    };
     evidence.problems = problems(&path.from.node).await?;
     let Some(server): Option<&EndpointInfo> = evidence.server(path) else { return Ok(()) };
-    if server.local {
-        evidence.is_server_down =
-            Interface::find(client, server).await.is_ok_and(|found| !found.link.operational);
+    if server.local && evidence.outcome != Outcome::Refused && evidence.dropped().is_none() {
+        let seen = async { Prober::open(agents, server).await?.run(None).await };
+        evidence.is_server_down = seen.await.is_ok_and(|seen| !seen.is_up);
+    }
+    if server.node == path.from.node {
         return Ok(());
     }
-    // The endpoint may have been withdrawn since.
-    if let Ok(ping) = client.get::<Ping>(&format!("/v1/ping/{}", segment(&server.id))).await {
-        (evidence.is_server_down, evidence.blocked_path) = (ping.endpoint_down, ping.problem);
+    // An agent knows no remote pod. An endpoint may have been withdrawn since, so its node is the fallback.
+    for target in [&server.id, &server.node].into_iter().skip(usize::from(agents.kubernetes.is_some())) {
+        if let Ok(ping) = agents.home.get::<Ping>(&format!("/v1/ping/{}", segment(target))).await {
+            evidence.is_server_down |= ping.endpoint_down;
+            evidence.blocked_path = ping.problem;
+            break;
+        }
     }
     if !evidence.unasked.contains(&server.node) {
         evidence.problems.extend(problems(&server.node).await.unwrap_or_default());

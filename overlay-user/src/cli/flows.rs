@@ -6,6 +6,7 @@ mod rows;
 
 use std::{
     collections::BTreeMap,
+    env,
     io::{self, Write as _},
     time::{Duration, Instant},
 };
@@ -20,12 +21,13 @@ pub(super) use self::{
     rows::{cells, describe},
 };
 use super::{
+    agents::Agents,
     args::{Flows, Format},
     output::{print_error, render},
     table::table,
 };
 use crate::api::{
-    client::{Client, ClientError},
+    client::ClientError,
     types::{Flow, Recording},
 };
 
@@ -36,15 +38,16 @@ const LEASE: Duration = Duration::from_secs(30);
 /// The least time between two of its warnings about lost events.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(client: &Client, args: &Flows) -> Result<String> {
-    let mut nodes = Nodes::new(client, args.cluster).await?;
+pub(super) async fn run(agents: &Agents, args: &Flows) -> Result<String> {
+    let words: Vec<String> = env::args().skip(1).filter(|word| word != "--cluster").collect();
+    let mut nodes = Nodes::new(agents, args.cluster, Some(&format!("overlay {}", words.join(" ")))).await?;
     if let Some(length) = args.record {
-        return render(args.output, &nodes.record(client, length, false).await?, recordings);
+        return render(args.output, &nodes.record(length, false).await?, recordings);
     }
-    let mut flows = nodes.flows(client).await?;
-    filter::check_names(client, args, &flows).await?;
+    let mut flows = nodes.flows(agents).await?;
+    let args = &filter::resolve_names(agents, args, &flows).await?;
     if args.follow {
-        return follow(client, args, nodes, flows).await;
+        return follow(agents, args, nodes, flows).await;
     }
     flows.retain(|flow| filter::matches(args, flow));
     if let Some(losses) = losses(&nodes) {
@@ -78,13 +81,13 @@ pub(super) fn losses(nodes: &Nodes) -> Option<String> {
 }
 
 /// Prints each flow when it changes, until standard output is closed.
-async fn follow(client: &Client, args: &Flows, mut nodes: Nodes, mut flows: Vec<Flow>) -> Result<String> {
+async fn follow(agents: &Agents, args: &Flows, mut nodes: Nodes, mut flows: Vec<Flow>) -> Result<String> {
     let mut renewal = (!args.denied).then(Instant::now);
     let mut text = if args.output.format == Format::Table { rows::header_line() } else { String::new() };
     let (mut lost, mut warned_at) = (nodes.sum(|list| list.lost), Instant::now());
     loop {
         if renewal.is_some_and(|due| due <= Instant::now()) {
-            renewal = renew(client, &mut nodes).await?;
+            renewal = renew(&mut nodes).await?;
         }
         for flow in flows.iter().filter(|flow| filter::matches(args, flow)) {
             text += &line(args, flow)?;
@@ -100,13 +103,13 @@ async fn follow(client: &Client, args: &Flows, mut nodes: Nodes, mut flows: Vec<
             (lost, warned_at) = (total, Instant::now());
         }
         sleep(POLL_INTERVAL).await;
-        flows = nodes.flows(client).await?;
+        flows = nodes.flows(agents).await?;
     }
 }
 
 /// Keeps the recording on. Returns when to do so again; `None` if this user may not.
-pub(super) async fn renew(client: &Client, nodes: &mut Nodes) -> Result<Option<Instant>> {
-    match nodes.record(client, LEASE, true).await {
+pub(super) async fn renew(nodes: &mut Nodes) -> Result<Option<Instant>> {
+    match nodes.record(LEASE, true).await {
         Ok(_) => Ok(Some(Instant::now() + LEASE / 2)),
         Err(ClientError::Refused { status: 403, .. }) => {
             print_error("only an administrator may start a recording, so allowed connections may be missing");

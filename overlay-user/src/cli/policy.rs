@@ -7,6 +7,7 @@ use std::slice;
 use anyhow::{Result, ensure};
 
 use super::{
+    agents::Agents,
     args::{Named, Policy, PolicyAdd},
     output::render,
     resource,
@@ -33,7 +34,9 @@ pub(super) async fn run(client: &Client, command: &Policy) -> Result<String> {
             all.retain(|policy| !policy.managed || policy.text.has_rules());
             render(*output, &all, |all| policies(all))
         }
-        Policy::Suggest(args) => suggest::run(client, args).await,
+        Policy::Suggest(args) => {
+            suggest::run(&Agents::connect(client.clone(), &args.remote).await?, args).await
+        }
         Policy::Show(named) => resource::show(client, POLICIES, named, policy).await,
         Policy::Delete(Named { name, output }) => {
             let found: PolicyInfo = client.get(&format!("{POLICIES}/{}", segment(name))).await?;

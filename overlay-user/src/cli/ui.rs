@@ -22,11 +22,11 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::{net::TcpListener, select, signal::ctrl_c, sync::watch};
 
 use self::poll::Snapshot;
-use super::args::Ui;
-use crate::api::{client::Client, monitor::serve, types::NodeInfo};
+use super::{agents::Agents, args::Ui};
+use crate::api::{monitor::serve, types::NodeInfo};
 
-pub(super) async fn run(client: &Client, args: &Ui) -> Result<String> {
-    let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
+pub(super) async fn run(agents: &Agents, args: &Ui) -> Result<String> {
+    let nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port))
         .await
         .with_context(|| format!("cannot listen on port {}; choose another with --port", args.port))?;
@@ -38,7 +38,7 @@ pub(super) async fn run(client: &Client, args: &Ui) -> Result<String> {
     let (sender, snapshot) = watch::channel(Snapshot { nodes, ..Snapshot::default() });
     select! {
         () = serve(listener, server::router(&token, snapshot)) => {}
-        () = poll::run(client, &sender) => {}
+        () = poll::run(agents, &sender) => {}
         _ = ctrl_c() => {}
     }
     Ok(String::new())

@@ -118,12 +118,14 @@ fn host_bits(subnet: &IpNet) -> u8 {
 pub struct PodCidrs {
     own: PodCidr,
     all: BTreeMap<IpNet, (MacAddr, u16)>,
+    /// Those of the nodes that have not migrated yet. They are outside the network, and the host routes them.
+    pub unmigrated: Vec<IpNet>,
 }
 
 impl PodCidrs {
     /// Starts with this node's pod CIDR.
     pub fn new(own: &PodCidr) -> Self {
-        let mut cidrs = Self { own: own.clone(), all: BTreeMap::new() };
+        let mut cidrs = Self { own: own.clone(), all: BTreeMap::new(), unmigrated: Vec::new() };
         cidrs.put(own);
         cidrs
     }

@@ -8,7 +8,7 @@ const PORT: u16 = 51_789;
 /// Settings for encrypted networks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EncryptionSection {
-    /// The WireGuard UDP port, which must be the same on every node. The next port is used too.
+    /// The WireGuard UDP port. With the engine `file` it must be the same on every node. The next port is used too.
     pub port: u16,
     /// Whether networks created on this node are encrypted by default.
     pub default: bool,

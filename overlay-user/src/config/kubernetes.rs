@@ -35,6 +35,8 @@ pub struct KubernetesSection {
     pub allow_ips_annotation: bool,
     /// Whether NetworkPolicies are enforced.
     pub enforce_policies: bool,
+    /// Whether the nodes without our agent still run flannel, through which the host reaches their pods.
+    pub migrate_from_flannel: bool,
 }
 
 impl Default for KubernetesSection {
@@ -49,6 +51,7 @@ impl Default for KubernetesSection {
             healthz_port: Some(HEALTHZ_PORT),
             allow_ips_annotation: false,
             enforce_policies: false,
+            migrate_from_flannel: false,
         }
     }
 }
@@ -66,6 +69,7 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
         "healthz_port",
         "allow_ips_annotation",
         "enforce_policies",
+        "migrate_from_flannel",
     ])?;
     let vni = |value: Value<'_>| {
         Vni::new(value.integer(1, Vni::ANCHOR - 1)?)
@@ -75,7 +79,14 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
     let port =
         |value: Value<'_>| value.integer(0, u16::MAX.into()).map(|port| (port != 0).then_some(port as u16));
     let encrypted = table.get("encrypted").map_or(Ok(false), |value| value.boolean())?;
+    let migrate = |value: Value<'_>| match value.boolean()? {
+        true if encrypted => {
+            Err(value.error("flannel does not encrypt; set `encrypted` after the migration"))
+        }
+        is_set => Ok(is_set),
+    };
     Ok(KubernetesSection {
+        migrate_from_flannel: table.get("migrate_from_flannel").map_or(Ok(false), migrate)?,
         kubeconfig: table.get("kubeconfig").map(|value| value.string().map(PathBuf::from)).transpose()?,
         server: table.get("server").map(server).transpose()?,
         vni: table.get("vni").map_or(Ok(default.vni), vni)?,

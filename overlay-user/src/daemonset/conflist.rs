@@ -3,49 +3,72 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, bail};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::CNI_NAME;
+use super::{CNI_NAME, Neighbours};
 use crate::{kubernetes::NETWORK, util::files};
 
-/// Our file in the runtime's configuration directory.
-pub(super) const NAME: &str = "10-overlay.conflist";
+/// Our file in the runtime's configuration directory, and its name if it must sort before flannel's.
+pub(super) const NAMES: [&str; 2] = ["10-overlay.conflist", "05-overlay.conflist"];
 /// Runtimes use the first file by name that has one of these extensions (libcni's `ConfFiles`).
 const EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
+/// The main plugins of the configurations that runtimes install by default.
+const DEFAULT_PLUGINS: [&str; 3] = ["bridge", "loopback", "ptp"];
+/// For how long STATUS hides that the agent is down. A node that is not ready loses its pods' Service traffic, which
+/// must not happen during an upgrade.
+const STATUS_GRACE_SECONDS: u64 = 300;
+
+impl Neighbours {
+    /// The name of our file. flannel's stays behind after a migration, and so does the name that precedes it.
+    fn own_name(&self) -> &'static str {
+        let [usual, early] = NAMES;
+        if self.migrate_from_flannel || self.conf.conf_dir.join(early).exists() { early } else { usual }
+    }
+}
+
+/// Refuses a first installation beside another network plugin; returns a warning to print.
+pub(super) fn check(neighbours: &Neighbours) -> Result<String> {
+    let (dir, name) = (&neighbours.conf.conf_dir, neighbours.own_name());
+    // Pods may use our network already, so the agent must start.
+    let is_accepted = neighbours.allow_other || NAMES.iter().any(|name| dir.join(name).exists());
+    let (before, after): (Vec<_>, Vec<_>) = others(dir).into_iter().partition(|other| other.as_str() < name);
+    let is_provider = |file: &&String| {
+        let is_migrated = |plugin: &str| plugin == "flannel" && neighbours.migrate_from_flannel;
+        main_plugin(&dir.join(file))
+            .is_some_and(|plugin| !DEFAULT_PLUGINS.contains(&&*plugin) && !is_migrated(&plugin))
+    };
+    let remedy = "uninstall that network plugin and delete its file, or set the Helm value \
+                  kubernetes.migrate_from_flannel or cni.allowOther";
+    let (before, dir) = (before.join(", "), dir.display());
+    match after.iter().find(is_provider) {
+        _ if is_accepted && !before.is_empty() => {
+            Ok(format!("warning: the container runtime prefers {before} to {name}\n"))
+        }
+        _ if !before.is_empty() => {
+            bail!("the container runtime would prefer {before} in {dir} to {name}; {remedy}")
+        }
+        Some(other) if !is_accepted => bail!("{other} in {dir} belongs to another network plugin; {remedy}"),
+        _ => Ok(String::new()),
+    }
+}
 
 /// Writes the configuration; returns the lines to print.
-pub(super) fn install(
-    dir: &Path,
-    run_dir: &Path,
-    allow_other: bool,
-    pod_annotations: bool,
-) -> Result<String> {
-    let path = dir.join(NAME);
-    let others = sorted_before(dir).join(", ");
-    let warning = if others.is_empty() {
-        String::new()
-    } else if allow_other || path.exists() {
-        // Pods may use our network already, so the agent must start.
-        format!("warning: the container runtime prefers {others} to {NAME}\n")
-    } else {
-        bail!(
-            "the container runtime would prefer {others} in {} to {NAME}; uninstall that network provider and \
-             delete its file, or pass --allow-other",
-            dir.display()
-        );
-    };
+pub(super) fn install(neighbours: &Neighbours, run_dir: &Path, pod_annotations: bool) -> Result<String> {
+    let (warning, path) = (check(neighbours)?, neighbours.conf.conf_dir.join(neighbours.own_name()));
     let mut capabilities = json!({ "portMappings": true, "bandwidth": true });
     if pod_annotations {
         capabilities["io.kubernetes.cri.pod-annotations"] = true.into();
     }
-    // Not 1.1.0, which containerd 1 cannot read.
+    // containerd 1.6 cannot use 1.1.0, and ignores `cniVersions`.
     let list = json!({
         "cniVersion": "1.0.0",
+        "cniVersions": ["1.0.0", "1.1.0"],
         "name": "overlay",
         "plugins": [{
             "type": CNI_NAME,
             "network": NETWORK,
             "runDir": run_dir.to_str().context("--run-dir is not UTF-8; give another directory")?,
+            "statusGraceSeconds": STATUS_GRACE_SECONDS,
             "capabilities": capabilities,
         }],
     });
@@ -55,12 +78,18 @@ pub(super) fn install(
     Ok(format!("{warning}installed {}\n", path.display()))
 }
 
-/// The configuration files that take precedence over ours.
-fn sorted_before(dir: &Path) -> Vec<String> {
+/// The type of a configuration's first plugin.
+fn main_plugin(path: &Path) -> Option<String> {
+    let config: Value = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+    Some(config["plugins"][0]["type"].as_str().or(config["type"].as_str())?.to_owned())
+}
+
+/// The names of the other configuration files.
+fn others(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| !entry.path().is_dir());
     let mut names: Vec<String> = entries
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .filter(|name| name.as_str() < NAME && EXTENSIONS.iter().any(|end| name.ends_with(end)))
+        .filter(|name| !NAMES.contains(&name.as_str()) && EXTENSIONS.iter().any(|end| name.ends_with(end)))
         .collect();
     names.sort();
     names
@@ -68,18 +97,28 @@ fn sorted_before(dir: &Path) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::Conf, *};
+
+    fn install_in(dir: &Path, allow_other: bool, migrate_from_flannel: bool) -> Result<String> {
+        let neighbours =
+            Neighbours { conf: Conf { conf_dir: dir.into() }, allow_other, migrate_from_flannel };
+        install(&neighbours, Path::new("/run/overlay"), false)
+    }
+
+    fn write(dir: &Path, name: &str, plugin: &str) -> Result<()> {
+        Ok(fs::write(dir.join(name), json!({ "plugins": [{ "type": plugin }] }).to_string())?)
+    }
 
     #[test]
     fn preceding_configuration_blocks_only_the_first_install() -> Result<()> {
         let dir = tempfile::tempdir()?;
-        let install = |allow| install(dir.path(), Path::new("/run/overlay"), allow, false);
+        let install = |allow| install_in(dir.path(), allow, false);
         for name in ["10-flannel.conflist", "05-old.conf.bak", "87-podman.conflist"] {
             fs::write(dir.path().join(name), "{}")?;
         }
         let error = install(false).expect_err("flannel wins").to_string();
         assert!(error.contains("prefer 10-flannel.conflist in"), "{error}");
-        assert!(!dir.path().join(NAME).exists());
+        assert!(!dir.path().join(NAMES[0]).exists());
         assert!(install(true)?.starts_with("warning"));
         assert!(install(false)?.starts_with("warning"));
         fs::remove_file(dir.path().join("10-flannel.conflist"))?;
@@ -88,11 +127,38 @@ mod tests {
     }
 
     #[test]
+    fn a_provider_that_sorts_later_is_refused_too_but_not_a_default_bridge() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        write(dir.path(), "87-podman.conflist", "bridge")?;
+        write(dir.path(), "10-weave.conflist", "weave-net")?;
+        let error = install_in(dir.path(), false, true).expect_err("weave is not flannel").to_string();
+        assert!(error.starts_with("10-weave.conflist in"), "{error}");
+        fs::remove_file(dir.path().join("10-weave.conflist"))?;
+        install_in(dir.path(), false, false).map(drop)
+    }
+
+    #[test]
+    fn our_file_precedes_flannels_during_and_after_a_migration() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        write(dir.path(), "10-flannel.conflist", "flannel")?;
+        for is_migrating in [true, false] {
+            let printed = install_in(dir.path(), false, is_migrating)?;
+            assert!(printed.starts_with("installed") && printed.contains(NAMES[1]), "{printed}");
+        }
+        Ok(())
+    }
+
+    #[test]
     fn pod_annotations_are_requested_only_if_enabled() -> Result<()> {
         let dir = tempfile::tempdir()?;
+        let conf = Conf { conf_dir: dir.path().into() };
+        let neighbours = Neighbours { conf, allow_other: false, migrate_from_flannel: false };
         for is_enabled in [false, true] {
-            install(dir.path(), Path::new("/run/overlay"), false, is_enabled)?;
-            assert_eq!(fs::read_to_string(dir.path().join(NAME))?.contains("pod-annotations"), is_enabled);
+            install(&neighbours, Path::new("/run/overlay"), is_enabled)?;
+            assert_eq!(
+                fs::read_to_string(dir.path().join(NAMES[0]))?.contains("pod-annotations"),
+                is_enabled
+            );
         }
         Ok(())
     }

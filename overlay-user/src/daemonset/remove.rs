@@ -1,6 +1,10 @@
 //! `overlay kubernetes uninstall`
 
-use std::net::SocketAddr;
+use std::{
+    net::SocketAddr,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result};
 use axum::Router;
@@ -13,19 +17,29 @@ use tokio::{
 use super::{CNI_NAME, Conf, Node, api_server, conflist};
 use crate::{config::Config, kubernetes, paths::Paths, uninstall, util::files};
 
+/// How long `--wait` waits for the agent to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Cleans up the node. Safe to rerun after a failure at any step.
 pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result<()> {
     let config = Config::load(&paths.config)?;
     let listen =
         || config.metrics.listen.context("--wait has no address; set metrics.listen in overlay.toml");
     let probes = wait.then(listen).transpose()?;
+    // Another DaemonSet's agent may still be terminating.
+    let start = Instant::now();
+    while wait && uninstall::check_agent_stopped(paths).is_err() && start.elapsed() < STOP_TIMEOUT {
+        thread::sleep(Duration::from_millis(100));
+    }
     uninstall::check_agent_stopped(paths)?;
     // An earlier attempt may have removed the file with the API server's URL.
     api_server::record(&node.host_root, &paths.run_dir)?;
     let left = kubernetes::leave(paths, &config);
     // Remove the configuration before the plugin that it refers to. Keep its directory: containerd stops watching a
     // deleted one (projectcalico/calico#8694).
-    for path in [conf.conf_dir.join(conflist::NAME), node.bin_dir.join(CNI_NAME)] {
+    for path in
+        conflist::NAMES.map(|name| conf.conf_dir.join(name)).into_iter().chain([node.bin_dir.join(CNI_NAME)])
+    {
         files::remove(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     }
     uninstall::remove(paths)?;

@@ -59,11 +59,23 @@ pub(super) fn claim(paths: &Paths, data_root: &Path) -> anyhow::Result<Claimed> 
     }
 }
 
+/// The directories of the plugin of the engine with this data root, if it has ever run.
+pub(super) fn of_engine(paths: &Paths, data_root: &Path) -> Option<Paths> {
+    let data_root = data_root.canonicalize().ok()?;
+    (1..=MAX_ENGINES).map(|number| numbered(paths, number)).find(|paths| {
+        read_owner(paths)
+            .is_some_and(|owner| owner.data_root.canonicalize().is_ok_and(|root| root == data_root))
+    })
+}
+
+fn read_owner(paths: &Paths) -> Option<Owner> {
+    serde_json::from_slice(&fs::read(paths.state_dir.join(OWNER)).ok()?).ok()
+}
+
 /// Returns `None` if another plugin of the same engine is running.
 fn claim_as(paths: &Paths, owner: &Owner) -> anyhow::Result<Option<Claimed>> {
     let file = |paths: &Paths| paths.state_dir.join(OWNER);
-    let read = |paths: &Paths| -> Option<Owner> { serde_json::from_slice(&fs::read(file(paths)).ok()?).ok() };
-    let is_own = |paths: &Paths| read(paths).is_some_and(|other| other.data_root == owner.data_root);
+    let is_own = |paths: &Paths| read_owner(paths).is_some_and(|other| other.data_root == owner.data_root);
     let mut all: Vec<Paths> = (1..=MAX_ENGINES).map(|number| numbered(paths, number)).collect();
     all.sort_by_key(|paths| !is_own(paths));
     for paths in all {
@@ -80,7 +92,7 @@ fn claim_as(paths: &Paths, owner: &Owner) -> anyhow::Result<Option<Claimed>> {
         let is_free = |other: Owner| {
             other.data_root == owner.data_root || other.netns == owner.netns || !other.data_root.exists()
         };
-        if read(&paths).is_none_or(is_free) {
+        if read_owner(&paths).is_none_or(is_free) {
             files::replace(&file(&paths), &serde_json::to_vec(owner)?).with_context(unusable)?;
             return Ok(Some(Claimed { paths, _lock: lock }));
         }

@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use tokio::{sync::Notify, time::sleep};
 
 pub(super) use self::{
+    plugins::ENTRYPOINT,
     specs::{NetworkSpec, ServiceSpec},
     swarm::{Member, Swarm},
     tasks::{Labelled, Services, SwarmService},

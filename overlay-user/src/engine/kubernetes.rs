@@ -17,6 +17,7 @@ use crate::{
     paths::Paths,
     problem::Problem,
     tables::event::Event,
+    util::words::quoted,
 };
 
 const CAPABILITIES: Capabilities = Capabilities {
@@ -104,6 +105,13 @@ impl Engine for KubernetesEngine {
         self.0.delete_endpoint(id);
     }
 
+    async fn ask(&self, node: &str, _request: &[u8]) -> ApiResult<Vec<u8>> {
+        let node = quoted(node);
+        Err(ApiError::conflict(format!(
+            "node {node} can be asked only through the API server; run the command with --kubernetes where you run kubectl"
+        )))
+    }
+
     fn unsupported(&self, _feature: Feature) -> ApiError {
         ApiError::conflict("engine \"kubernetes\" reads the cluster from the API server; use kubectl")
     }
@@ -117,7 +125,7 @@ impl LocalAllocator for KubernetesEngine {
 
     fn allocate(&self, requested: &EndpointRequest) -> ApiResult<EndpointId> {
         self.0.add_endpoint(requested).map_err(|error| match error {
-            PodError::NoPodCidr(reason) => ApiError::unavailable(reason),
+            PodError::NoPodCidr(reason) | PodError::ForeignDevice(reason) => ApiError::unavailable(reason),
             PodError::PoliciesUnreadable(_) | PodError::PoliciesPending | PodError::UnknownPod(_) => {
                 ApiError::unavailable(error.to_string())
             }
@@ -133,7 +141,7 @@ fn announcement(status: &NodeStatus) -> Announcement {
     Announcement {
         vteps: status.vteps,
         port: status.vxlan_port,
-        key: status.keys.first().map(|key| key.key),
+        key: status.keys.first().copied(),
         is_up: status.is_up,
     }
 }

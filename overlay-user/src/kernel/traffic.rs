@@ -15,6 +15,7 @@ use nix::{
 };
 use overlay_common::icmp;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, sockopt};
+use serde::{Deserialize, Serialize};
 
 /// How long a probe waits for its reply: enough for one retransmission of a SYN.
 const TIMEOUT: Duration = Duration::from_millis(1500);
@@ -33,7 +34,7 @@ pub(crate) enum Probe {
 }
 
 /// The result of a probe at its sender.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     Replied,
     /// A RST or "port unreachable".

@@ -1,23 +1,16 @@
-//! Feature detection by kernel release.
+//! The kernel's release. It only decides about a warning; features are probed.
 
-/// The oldest supported kernel, which is also the oldest tested one.
-pub(crate) const OLDEST: (u32, u32) = (6, 1);
-/// `bpf_skb_adjust_room` accepts the inner address family (`BPF_F_ADJ_ROOM_DECAP_L3_IPV4`).
-pub(crate) const DECAP_L3_FLAGS: (u32, u32) = (6, 3);
-/// tcx links (commit e420bed02507).
-pub(crate) const TCX: (u32, u32) = (6, 6);
-/// A netkit pair can be given headroom (`IFLA_NETKIT_HEADROOM`).
-pub(crate) const NETKIT_HEADROOM: (u32, u32) = (6, 14);
+/// The oldest tested kernel.
+pub(crate) const OLDEST_TESTED: (u32, u32) = (6, 1);
 
 /// The release, as in `6.1.0-31-cloud-amd64`.
 pub(crate) fn release() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
-/// Whether `release` is at least version `since`. An unparsable release counts as new; the loader reports what is
-/// missing.
-pub(crate) fn at_least(release: &str, since: (u32, u32)) -> bool {
-    version(release).is_none_or(|version| version >= since)
+/// Whether a release is older than any that was tested. An unparsable one counts as new.
+pub(crate) fn is_untested(release: &str) -> bool {
+    version(release).is_some_and(|version| version < OLDEST_TESTED)
 }
 
 fn version(release: &str) -> Option<(u32, u32)> {
@@ -31,10 +24,9 @@ mod tests {
 
     #[test]
     fn releases_are_compared_by_major_and_minor_version() {
+        assert!(is_untested("5.14.0-427.el9.x86_64") && is_untested("6.0-rc1"));
         assert!(
-            at_least("6.6.1", TCX) && at_least("7.0-rc1", TCX) && at_least("6.12.117+deb12-cloud-amd64", TCX)
+            !["6.1.0-31-cloud-amd64", "6.12.117+deb12", "7.0-rc1", "unknown"].into_iter().any(is_untested)
         );
-        assert!(!at_least("6.5.13-generic", TCX) && !at_least("6.1.0-31-cloud-amd64", DECAP_L3_FLAGS));
-        assert!(at_least("unknown", TCX), "no number");
     }
 }

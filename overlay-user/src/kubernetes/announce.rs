@@ -36,6 +36,9 @@ pub(super) async fn run(engine: Kubernetes, server: Server) {
 /// without its agent.
 pub(super) fn needed_patch(view: &View) -> Option<Value> {
     let (node, desired) = (view.objects.node(&view.name)?, view.own.annotations(view.stage().enforces()));
+    if !view.may_announce() {
+        return None;
+    }
     let mut patch = annotation_patch(&desired);
     if view.own.is_up && !node.is_up {
         patch["status"]["conditions"] = json!([{

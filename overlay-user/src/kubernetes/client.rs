@@ -81,7 +81,7 @@ impl Server {
 }
 
 /// The first line of the root cause. The outer errors only repeat it.
-fn cause(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
     let innermost = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
     innermost.to_string().lines().next().unwrap_or_default().to_owned()
 }

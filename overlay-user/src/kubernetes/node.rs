@@ -13,16 +13,19 @@ use super::{
 use crate::{
     cluster::{InvalidPodCidr, Node, NodeKind, PodCidr, Vteps, not_unicast},
     util::words::quoted,
-    wireguard::PublicKey,
+    wireguard::{NodeKey, PublicKey},
 };
 
 const VTEP: &str = "overlay/vtep";
 const PORT: &str = "overlay/port";
 const KEY: &str = "overlay/key";
+const KEY_PORT: &str = "overlay/wireguard-port";
+/// flannel sets this on each of its Nodes, and never removes it.
+const FLANNEL: &str = "flannel.alpha.coreos.com/backend-type";
 /// Present if the agent enforces NetworkPolicies.
 const POLICY: &str = "overlay/policy";
 /// The Node annotations that the agent owns.
-pub(super) const ANNOTATIONS: [&str; 4] = [VTEP, PORT, KEY, POLICY];
+pub(super) const ANNOTATIONS: [&str; 5] = [VTEP, PORT, KEY, KEY_PORT, POLICY];
 /// The condition that keeps pods off a node while it is true, and the reason given when clearing it.
 pub(super) const CONDITION: &str = "NetworkUnavailable";
 pub(super) const REASON: &str = "OverlayIsUp";
@@ -38,8 +41,8 @@ pub struct Announcement {
     pub vteps: Vteps,
     /// Its VXLAN UDP port.
     pub port: u16,
-    /// Its WireGuard public key.
-    pub key: Option<PublicKey>,
+    /// Its WireGuard public key and port.
+    pub key: Option<NodeKey>,
     /// Whether it forwards pod traffic.
     pub is_up: bool,
 }
@@ -48,7 +51,9 @@ impl Announcement {
     pub(super) fn annotations(&self, enforces_policies: bool) -> BTreeMap<&'static str, String> {
         let always = [(VTEP, self.vteps.to_string()), (PORT, self.port.to_string())];
         let policy = enforces_policies.then(|| (POLICY, "enforce".to_owned()));
-        always.into_iter().chain(self.key.map(|key| (KEY, key.to_string()))).chain(policy).collect()
+        let key = self.key.map(|key| (KEY, key.key.to_string()));
+        let key_port = self.key.and_then(|key| Some((KEY_PORT, key.port?.to_string())));
+        always.into_iter().chain(key).chain(key_port).chain(policy).collect()
     }
 }
 
@@ -104,6 +109,8 @@ pub(super) struct NodeFacts {
     pub(super) internal_ips: Vec<IpAddr>,
     /// Whether we have cleared `CONDITION`.
     pub(super) is_up: bool,
+    /// Whether flannel has ever run on it.
+    pub(super) had_flannel: bool,
     /// Empty if it has none.
     pub(super) zone: String,
     /// Whether it is being deleted, so that load balancers should drain it.
@@ -125,6 +132,7 @@ impl Watched for NodeObject {
         };
         Facts::Node(NodeFacts {
             pod_cidr: PodCidr::new(&subnets),
+            had_flannel: all.contains_key(FLANNEL),
             annotations: ANNOTATIONS.into_iter().filter_map(|name| Some((name, all.remove(name)?))).collect(),
             address: address("InternalIP")
                 .or(address("ExternalIP"))
@@ -144,9 +152,14 @@ impl Watched for NodeObject {
 }
 
 impl NodeFacts {
+    /// Whether our agent has announced it.
+    pub(super) fn is_announced(&self) -> bool {
+        self.annotations.contains_key(VTEP)
+    }
+
     /// Whether it has an agent, and that does not enforce NetworkPolicies.
     pub(super) fn ignores_policies(&self) -> bool {
-        self.annotations.contains_key(VTEP) && !self.annotations.contains_key(POLICY)
+        self.is_announced() && !self.annotations.contains_key(POLICY)
     }
 
     /// The node as a cluster member, or `None` until it has an address. The error explains why it is unreachable.
@@ -164,12 +177,14 @@ impl NodeFacts {
         };
         let key =
             self.annotations.get(KEY).map(|text| text.parse().map_err(|_| invalid(KEY, text))).transpose()?;
+        let port = self.annotations.get(KEY_PORT).and_then(|text| text.parse().ok());
+        let key = key.map(|key: PublicKey| NodeKey { port, ..key.into() });
         Ok(vteps.map(|vteps| member(name, vteps, key)))
     }
 }
 
-pub(super) fn member(name: &str, vteps: Vteps, key: Option<PublicKey>) -> Node {
-    let keys = key.into_iter().map(Into::into).collect();
+pub(super) fn member(name: &str, vteps: Vteps, key: Option<NodeKey>) -> Node {
+    let keys = key.into_iter().collect();
     Node { name: name.to_owned(), vteps, kind: NodeKind::Agent, keys, revoked: false }
 }
 

@@ -18,6 +18,9 @@ pub enum PodError {
     /// The node has no pod CIDR, for this reason.
     #[error("{0}")]
     NoPodCidr(String),
+    /// Another network plugin's device is in the pod CIDR, so its pods may have any address.
+    #[error("{0}")]
+    ForeignDevice(String),
     /// The pod CIDR is exhausted.
     #[error(
         "all addresses of this node's podCIDR {0} are taken; run fewer pods here, or give nodes larger podCIDRs"

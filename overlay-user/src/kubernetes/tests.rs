@@ -1,5 +1,6 @@
 //! Feeds API server objects to the view and checks the events that it produces.
 
+mod migration;
 mod policies;
 mod services;
 mod tables;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Announcement, NETWORK, PodError,
+    migration::DeviceRoute,
     node::{self, NodeFacts},
     objects::{Changed, Key, Kind, Objects},
     pods::Pods,
@@ -35,6 +36,8 @@ pub(super) struct View {
     enforced: Enforced,
     /// Why this node's announcement cannot be written.
     pub(super) announce_error: Option<String>,
+    /// The routes that another network plugin may have left in this node's pod CIDR.
+    pub(super) foreign_routes: Vec<DeviceRoute>,
     /// The excluded nodes, each with the reason.
     left_out: Vec<String>,
     /// This node and the failure, as last reported to the agent.
@@ -57,6 +60,7 @@ impl View {
             forbidden: BTreeSet::new(),
             enforced: Enforced::default(),
             announce_error: None,
+            foreign_routes: Vec::new(),
             left_out: Vec::new(),
             reported_own: None,
             reported_failure: None,
@@ -115,6 +119,8 @@ impl View {
         let cidr = self.cidr().map_err(PodError::NoPodCidr)?;
         if request.host {
             Ok(EndpointId::new(NETWORK, cidr.host_mac()))
+        } else if let Some(problem) = self.foreign_device() {
+            Err(PodError::ForeignDevice(format!("{}; {}", problem.message, problem.fix)))
         } else if !(request.allowed_ips.is_empty() || self.settings.allow_ips_annotation) {
             // Also for CNI arguments, which a meta plugin such as Multus takes from the pod's annotations.
             Err(PodError::AllowedIpsDisabled)
@@ -135,6 +141,7 @@ impl View {
             .into_iter()
             .chain(announce_error)
             .chain(self.stranded_pods())
+            .chain(self.foreign_device())
             .chain(self.invalid_policies())
             .collect()
     }
@@ -170,6 +177,9 @@ impl View {
             return Err(self
                 .failure()
                 .unwrap_or_else(|| "the API server has not sent the cluster yet".to_owned()));
+        }
+        if let Some(problem) = self.foreign_device().filter(|_| self.waits_for_foreign_device()) {
+            return Err(format!("{}; {}", problem.message, problem.fix));
         }
         let name = &self.name;
         let missing =
@@ -236,12 +246,19 @@ impl View {
             Err(InvalidPodCidr::Missing) => return Ok(None),
             Err(error) => return Err(error.to_string()),
         };
+        if self.settings.migrate_from_flannel && !facts.is_announced() {
+            cidrs.unmigrated.extend(cidr.subnets());
+            return Ok(None);
+        }
         if let Some(subnet) =
             cidr.subnets().iter().find(|subnet| self.own.vteps.iter().any(|ip| subnet.contains(&ip)))
         {
             return Err(format!("has the podCIDR {subnet}, which covers the underlay"));
         }
         cidrs.add(cidr).map_err(|taken| format!("has a podCIDR that overlaps {taken} of another node"))?;
+        if facts.had_flannel && !facts.is_announced() {
+            return Err("is still on flannel".to_owned());
+        }
         Ok(facts.member(name, self.own.port)?.map(|node| (node, cidr)))
     }
 

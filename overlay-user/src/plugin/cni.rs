@@ -6,6 +6,7 @@ mod call;
 mod check;
 mod config;
 mod result;
+mod status;
 mod version;
 
 use std::{
@@ -23,16 +24,12 @@ use self::{
     version::Version,
 };
 use super::{
-    CNI_NAME, Code, Error, Result,
+    CNI_NAME, Result,
     agent::Agent,
     attach::{enter, ifb_name},
     block_on, finish, read_input,
 };
-use crate::{
-    api::{client::ClientError, types::Attachment},
-    kernel::netlink::container::Container,
-    util::words::list,
-};
+use crate::{api::types::Attachment, kernel::netlink::container::Container, util::words::list};
 
 const HELP: &str = r#"Attaches containers to a network of the overlay agent. A container runtime runs it.
 
@@ -90,7 +87,7 @@ async fn execute(call: Call, config: Config) -> Result<Option<Value>> {
             check::check(&agent, &namespace(&request.netns)?, &request, &result).await?;
         }
         Call::Gc(valid) => collect_garbage(&agent, &config.name, &valid).await?,
-        Call::Status => status(&agent.without_waiting(), config.network()).await?,
+        Call::Status => status::check(&agent.without_waiting(), &config).await?,
     }
     Ok(None)
 }
@@ -118,14 +115,4 @@ async fn collect_garbage(agent: &Agent, config: &str, valid: &[Attachment]) -> R
         }
     }
     outcome
-}
-
-async fn status(agent: &Agent, network: &str) -> Result<()> {
-    let with = |code, error: ClientError| Error { code, ..error.into() };
-    match agent.ready().await {
-        Ok(()) => agent.network(network).await.map(drop).map_err(|error| with(Code::Unavailable, error)),
-        Err(error @ ClientError::Refused { .. }) => Err(with(Code::Degraded, error)),
-        // The kernel forwards without the agent, so running containers are not affected.
-        Err(error) => Err(with(Code::Unavailable, error)),
-    }
 }

@@ -34,6 +34,11 @@ pub(crate) fn install_self(path: &Path) -> io::Result<()> {
     sync_parent(path)
 }
 
+/// Creates or truncates a file, which a new one's owner alone can read.
+pub(crate) fn create_private(path: &Path) -> io::Result<fs::File> {
+    fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
 /// Creates a new file atomically, with mode 0600.
 ///
 /// # Errors

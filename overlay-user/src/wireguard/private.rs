@@ -89,7 +89,7 @@ impl PrivateKeys {
 
     /// The public keys, the sending key first.
     pub fn public(&self) -> Vec<NodeKey> {
-        self.keys.iter().map(|(round, key)| NodeKey { round: *round, key: key.public }).collect()
+        self.keys.iter().map(|(round, key)| NodeKey { round: *round, key: key.public, port: None }).collect()
     }
 
     /// The key of a round.

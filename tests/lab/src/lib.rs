@@ -29,6 +29,7 @@ mod nics;
 pub mod oci;
 mod parallel;
 mod random;
+pub mod registry;
 mod segments;
 mod skip;
 mod software;

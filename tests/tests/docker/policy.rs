@@ -199,5 +199,19 @@ fn the_suggested_labels_allow_the_recorded_traffic_only() -> Result<()> {
         flow["source"]["task_of"] == "shop_proxy" && flow["destination"]["task_of"] == "shop_db"
     };
     ensure!(!denied.is_empty() && denied.iter().all(is_of_proxy), "{denied:#?}");
+    diagnose(&lab)
+}
+
+/// The diagnostic commands take the names of services and tasks.
+fn diagnose(lab: &DockerLab) -> Result<()> {
+    let (task, overlay) = (lab.tasks("shop_proxy")?.remove(0), binary()?);
+    let node = lab.engine(task.host)?;
+    node.run(&[&overlay, "check"])?;
+    node.run(&[&overlay, "explain", "shop_proxy", "shop_app", "80"])?;
+    refused(node.run(&[&overlay, "explain", "shop_proxy", "shop_db", "80"]), &["has no rule that allows"])?;
+    let capture = format!("{overlay} capture {} -c 1 --duration 20s -w /run/proxy.pcapng 2>&1", task.name);
+    let request = format!("sleep 1; {overlay} explain shop_proxy shop_app 80");
+    let printed = node.run(&["sh", "-c", &format!("({request}) >/dev/null 2>&1 & {capture}")])?;
+    ensure!(printed.contains("1 packets captured"), "{printed}");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Hosts that join a cluster with a token exchange and rotate their keys automatically.
 
-use std::{thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use overlay_lab::{Container, Engine, Lab, Options, figure, run};
 use overlay_tests::{
@@ -80,6 +80,7 @@ fn joined_hosts_encrypt_and_rotate_their_keys() {
     wait_healthy(&lab, CONVERGE_TIMEOUT);
     key_rotation_loses_no_packets(&lab);
     a_revoked_host_is_cut_off(&lab);
+    changed_ports_are_followed(&mut lab);
     assert!(tap.stop().expect("found").values().all(|count| *count == 0));
     churn::no_plaintext_on_the_underlay(&mut lab);
 }
@@ -129,6 +130,8 @@ fn a_revoked_host_is_cut_off(lab: &Lab) {
     for (from, to) in [(c, e), (d, e), (e, d)] {
         wait_for("it is cut off", CONVERGE_TIMEOUT, || !from.netns.ping(to.ips[0]));
     }
+    let explained = run(lab.hosts[0].overlay().args(["explain", "c", "e"])).expect_err("no reply");
+    assert!(format!("{explained:#}").contains("are revoked"), "{explained:#}");
     // The other hosts are not affected.
     echo(c, d.ips[0], "mark-ping4");
     for host in &lab.hosts {
@@ -142,5 +145,17 @@ fn a_revoked_host_is_cut_off(lab: &Lab) {
         run(lab.hosts[2].overlay().args(["key", "restore", "h3"])).expect_err("a node cannot restore itself");
     assert!(format!("{own:#}").contains("on another node"), "{own:#}");
     run(lab.hosts[1].overlay().args(["key", "restore", "h3"])).expect("restored");
+    wait_together(lab);
+}
+
+/// Two hosts change their ports at once, so neither's packets could tell the other.
+fn changed_ports_are_followed(lab: &mut Lab) {
+    lab.hosts[..2].iter_mut().for_each(|host| host.stop_agent().expect("stopped"));
+    for (host, port) in lab.hosts.iter_mut().zip([52_000, 53_000]) {
+        let config = fs::read_to_string(host.config()).expect("read");
+        fs::write(host.config(), format!("{config}\n[encryption]\nport = {port}\n")).expect("written");
+        host.spawn_agent().expect("spawned");
+    }
+    lab.hosts[..2].iter_mut().for_each(|host| host.wait_agent().expect("started"));
     wait_together(lab);
 }

@@ -1,20 +1,10 @@
 //! The cluster that the steps share. It is set up only as far as the selected steps need.
 
-use std::{
-    cell::OnceCell,
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{cell::OnceCell, collections::BTreeSet};
 
 use anyhow::{Result, anyhow, ensure};
-use overlay_lab::{
-    docker::{image_root, until},
-    figure, oci,
-};
-use overlay_tests::kubernetes::{
-    APPLY, IDLE, Lab, Options, POD_IMAGE, SLOW, client::Peer, list, path_from_env, text,
-};
+use overlay_lab::{docker::until, figure};
+use overlay_tests::kubernetes::{APPLY, Lab, Options, SLOW, client::Peer, list, path_from_env, text};
 use serde_json::json;
 
 /// The server in the pods' image.
@@ -76,22 +66,12 @@ fn start() -> Result<(Lab, Snapshot)> {
     figure("cluster", "Kubernetes", text(&lab.get("/version")?["gitVersion"]));
     lab.start_controllers(false)?;
     lab.start_scheduler()?;
-    lab.start_kubelets(&[pod_image(&lab)?, path_from_env("OVERLAY_IMAGE")?])?;
+    lab.start_kubelets(&[lab.pod_image(ANSWER)?, path_from_env("OVERLAY_IMAGE")?])?;
     let before = until("the nodes register", SLOW, || {
         lab.get("serviceaccounts/default")?;
         snapshot(&lab)
     })?;
     Ok((lab, before))
-}
-
-/// Writes the image of the test's pods; returns the archive's path.
-fn pod_image(lab: &Lab) -> Result<PathBuf> {
-    let (root, archive) = (lab.dir().join("image"), lab.dir().join("image.tar"));
-    image_root(&root, &[Path::new(ANSWER), Path::new("/usr/sbin/dnsmasq")])?;
-    // dnsmasq looks up its user.
-    fs::write(root.join("etc/passwd"), "nobody:x:65534:65534::/:/bin/sh\n")?;
-    oci::write(&root, POD_IMAGE, &json!({ "Cmd": IDLE, "Env": ["PATH=/bin"] }), &archive)?;
-    Ok(archive)
 }
 
 fn install(lab: &Lab) -> Result<()> {

@@ -25,13 +25,14 @@ pub(crate) fn unfit_nodes(lab: &Lab) -> Result<()> {
             let status = lab.agent(node)?["status"].to_string();
             ensure!(status.contains(cause), "{}: {status}", node.name);
         }
-        lab.nodes[1].sh("test ! -e /etc/cni/net.d/10-overlay.conflist")
+        let unchanged = "test ! -e /etc/cni/net.d/10-overlay.conflist -a ! -e /opt/cni/bin/overlay-cni";
+        lab.nodes.iter().try_for_each(|node| node.sh(unchanged).map(drop))
     });
     lab.nodes[0].sh("mount -t bpf bpf /sys/fs/bpf")?;
     lab.nodes[1].sh("rm /etc/cni/net.d/10-flannel.conflist")?;
     // New pods skip the back-off. The following steps serve as the control.
     lab.delete(AGENTS)?;
-    named.map(drop)
+    named
 }
 
 pub(crate) fn no_pod_cidr(lab: &Lab) -> Result<()> {
@@ -80,6 +81,22 @@ pub(crate) fn installed(cluster: &Cluster<'_>) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// A bridge that another plugin left in the pod CIDR is reported, and no pod starts until it is gone.
+pub(crate) fn foreign_device(cluster: &Cluster<'_>) -> Result<()> {
+    let (lab, node) = (cluster.lab, &cluster.lab.nodes[1]);
+    let cidr = text(&lab.get("/api/v1/nodes/n2")?["spec"]["podCIDR"]).replace(".0/", ".1/");
+    node.sh(&format!("ip link add cni0 up type bridge; ip address add {cidr} dev cni0"))?;
+    until("status names it", CONVERGE_TIMEOUT, || node.sh("overlay status | grep 'ip link delete cni0'"))?;
+    let waiting = lab.create("pods", &pod("waiting", node, json!({})))?;
+    until("the pod's events name it", SLOW, || {
+        ensure!(lab.events(text(&waiting["metadata"]["name"]))?.contains("cni0 has the route"), "not yet");
+        Ok(())
+    })?;
+    node.sh("ip link delete cni0")?;
+    lab.ready("waiting", 1)?;
+    lab.remove("waiting")
 }
 
 /// The documented uninstall commands restore the nodes: first with pods still running, then after a Helm install.

@@ -5,6 +5,7 @@
 
 mod agents;
 mod cluster;
+mod diagnosis;
 mod faults;
 mod ingress;
 mod install;
@@ -61,6 +62,8 @@ const STEPS: &[(&str, Step)] = &[
     ("load_balancer", Running(ingress::load_balancer)),
     ("host_port", Running(ingress::host_port)),
     ("network_policy", Running(pods::network_policy)),
+    ("foreign_device", Running(install::foreign_device)),
+    ("diagnosis", Running(diagnosis::through_the_api_server)),
     ("start_time", Running(start_time::compare_with_bridge)),
     ("churn", Running(faults::churn)),
     ("update", Running(faults::update)),

@@ -8,6 +8,7 @@ use std::{
 
 use overlay_lab::{Container, Host, Netns};
 use overlay_tests::support::{BLUE, addresses, assert_connected, container, hosts, wait_for};
+use overlay_user::kernel::netlink::{self, veth::NetkitSupport};
 
 use crate::start::assert_refused;
 
@@ -98,4 +99,19 @@ fn device_kind_setting_applies_only_to_new_endpoints() {
         assert_connected(container(&lab, name), container(&lab, "b"));
     }
     assert_connected(container(&lab, "a"), container(&lab, "c"));
+}
+
+#[test]
+fn the_probe_finds_netkit_and_its_headroom() {
+    let netns = Netns::new("ovt-netkitprobe").expect("a namespace");
+    let probe = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async { netlink::Host::open()?.netkit_support().await }).expect("probed")
+    };
+    let support = netns.enter(probe).expect("entered");
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
+    overlay_lab::figure("probes", &release, format!("netkit {support:?}"));
+    assert_eq!(support != NetkitSupport::None, has_netkit(&netns));
+    assert!(support != NetkitSupport::Basic || version < vec![6, 14], "{release}");
 }

@@ -13,7 +13,7 @@ use overlay_tests::{
     frames::udp_v4,
     harness::{Hook, Kernel, Verdict, load, program},
 };
-use overlay_user::kernel::datapath::bpf::OBJECT;
+use overlay_user::kernel::datapath::bpf::{OBJECT, features};
 
 const MAPS: [&str; 22] = [
     "CONFIG",
@@ -80,6 +80,21 @@ fn all_programs_and_maps_exist_with_untruncated_names() {
         assert!(ebpf.map(name).is_some(), "no map {name}");
     }
     assert!(programs.iter().chain(&MAPS).all(|name| name.len() <= MAX_NAME_LEN));
+}
+
+#[test]
+fn the_probes_find_what_the_kernels_release_promises() {
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
+    assert_eq!(features::missing(), [""; 0]);
+    // A distribution may have backported them to an older release.
+    assert!(features::decap_flags() != 0 || version < vec![6, 3], "{release}");
+    assert!(features::has_tcx() || version < vec![6, 6], "{release}");
+    figure(
+        "probes",
+        &release,
+        format!("decap flags {:#x}, tcx {}", features::decap_flags(), features::has_tcx()),
+    );
 }
 
 #[test]

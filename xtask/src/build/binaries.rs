@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
-use crate::project;
+use crate::{arch::Arch, project};
 
 /// All packages that have tests. Cargo unifies dependency features across the packages on its command line, so every build
 /// names all of them and compiles each dependency once.
@@ -46,6 +46,17 @@ impl Tests {
         let mut command = project::cargo(&["test", "--no-run", "--message-format=json-render-diagnostics"]);
         command.args(PACKAGES.iter().flat_map(|package| ["--package", package]));
         command.args(targets).args(["--profile", profile]);
+        Self::of(command, tiers)
+    }
+
+    /// Builds the binaries of these tiers for another architecture.
+    pub(crate) fn cross_build(tiers: &[&str], arch: Arch) -> Result<Self> {
+        let mut command = arch.cross_cargo(&["test", "--no-run", "--message-format=json-render-diagnostics"]);
+        command.args(["--package", TIERS_PACKAGE]).args(tiers.iter().map(|name| format!("--test={name}")));
+        Self::of(command, tiers)
+    }
+
+    fn of(mut command: Command, tiers: &[&str]) -> Result<Self> {
         let output = command.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
         if !output.status.success() {
             bail!("cannot build the tests; see the errors above");

@@ -31,6 +31,14 @@ pub(crate) enum Group {
     Browser,
     /// The Debian package.
     Deb,
+    /// Cross-compiling for arm64.
+    Cross,
+    /// An arm64 VM.
+    Arm64,
+    /// The packages, images and SBOM of a release.
+    Dist,
+    /// A local registry.
+    Registry,
     /// Kubernetes nodes and the programs in their pods.
     Kubernetes,
     /// Building Kubernetes' e2e tests, and the programs in their images.
@@ -82,6 +90,13 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     ),
     (Group::Check, "node-typescript", &["tsc"]),
     (Group::Deb, "dpkg", &["dpkg-deb"]),
+    (Group::Cross, "gcc-aarch64-linux-gnu", &["aarch64-linux-gnu-gcc"]),
+    (Group::Cross, "libc6-dev-arm64-cross", &["/usr/aarch64-linux-gnu/lib/libc.a"]),
+    (Group::Arm64, "qemu-system-arm", &["qemu-system-aarch64"]),
+    (Group::Dist, "dpkg", &["dpkg-deb"]),
+    (Group::Dist, "rpm", &["rpmbuild"]),
+    (Group::Dist, "skopeo", &["skopeo"]),
+    (Group::Registry, "docker-registry", &["docker-registry"]),
     (Group::Kubernetes, "busybox-static", &["busybox"]),
     (Group::Kubernetes, "containerd", &["containerd", "ctr"]),
     (Group::Kubernetes, "containernetworking-plugins", &["/usr/lib/cni/bridge"]),
@@ -167,6 +182,15 @@ const CARGO_DENY: CargoTool = CargoTool {
     needs_packages: false,
 };
 
+const CARGO_CYCLONEDX: CargoTool = CargoTool {
+    name: "cargo-cyclonedx",
+    version: "0.5.10",
+    args: &[],
+    env: &[],
+    duration: "about 2 minutes",
+    needs_packages: false,
+};
+
 /// What has to be installed.
 #[derive(Debug, Default)]
 pub(crate) struct Missing {
@@ -207,9 +231,6 @@ pub(crate) fn missing(groups: &[Group]) -> Result<Missing> {
             missing.packages.push(*package);
         }
     }
-    // A package may be in two groups.
-    missing.packages.sort_unstable();
-    missing.packages.dedup();
     if groups.contains(&Group::Build) {
         if !nightly_has_core_sources(&project::rustup_home()) {
             missing.packages.extend(not_installed(&EBPF_COMPILER)?);
@@ -225,6 +246,15 @@ pub(crate) fn missing(groups: &[Group]) -> Result<Missing> {
     if groups.contains(&Group::Check) && project::find_command(CARGO_DENY.name).is_none() {
         missing.cargo.push(CARGO_DENY);
     }
+    if groups.contains(&Group::Dist) && project::find_command(CARGO_CYCLONEDX.name).is_none() {
+        missing.cargo.push(CARGO_CYCLONEDX);
+    }
+    if groups.contains(&Group::Cross) {
+        missing.packages.extend(not_installed(&EBPF_COMPILER)?);
+    }
+    // A package may be in two groups.
+    missing.packages.sort_unstable();
+    missing.packages.dedup();
     Ok(missing)
 }
 

@@ -63,7 +63,7 @@ impl Arguments {
 pub(super) fn programs() -> Result<Programs> {
     let mut programs = vec![
         ("OVERLAY_KUBERNETES_DIR", kubernetes::current()?),
-        ("OVERLAY_COREDNS", kubernetes::install("coredns", &["coredns"])?.join("coredns")),
+        ("OVERLAY_COREDNS", crate::conda::install("coredns", &["coredns"])?.join("coredns")),
         ("OVERLAY_E2E_DIR", e2e()?),
     ];
     let binary = build::static_binary(false)?;

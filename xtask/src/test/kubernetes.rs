@@ -3,11 +3,17 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use anyhow::{Context as _, Result};
-use overlay_lab::remove_dir;
+use anyhow::Result;
 
 use super::schedule::Programs;
-use crate::{build, deb, image, project, setup, ui::Progress};
+use crate::{
+    build,
+    conda::install,
+    image,
+    package::{Binary, deb},
+    project, setup,
+    ui::Progress,
+};
 
 const CURRENT: [&str; 5] =
     ["kubernetes-server=1.34", "kubernetes-node=1.34", "kubernetes-client=1.34", "etcd", "kubernetes-helm"];
@@ -24,7 +30,7 @@ pub(super) fn programs(release: bool) -> Result<Programs> {
         ("OVERLAY_KUBERNETES_DIR", current),
         ("OVERLAY_OLD_KUBERNETES_DIR", old),
         ("OVERLAY_IMAGE", image::write(&binary)?),
-        ("OVERLAY_DEB", deb::write(&binary)?),
+        ("OVERLAY_DEB", deb::write(Binary::native(&binary), &project::target_dir().join("deb"))?),
         ("OVERLAY_BIN", binary),
     ])
 }
@@ -54,27 +60,4 @@ pub(super) fn analyzer() -> Option<PathBuf> {
 /// Installs the current Kubernetes if needed; returns its `bin` directory.
 pub(crate) fn current() -> Result<PathBuf> {
     install("kubernetes-1.34", &CURRENT)
-}
-
-/// Installs the packages if needed; returns their `bin` directory.
-pub(super) fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
-    let conda = project::target_dir().join("conda");
-    let prefix = conda.join(name);
-    // The stamp is written last, so that an interrupted installation is repeated.
-    let (stamp, requested) = (prefix.join("installed"), packages.join(" "));
-    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == requested) {
-        let micromamba = project::find_command("micromamba").context(
-            "micromamba is needed to install Kubernetes from conda-forge; put its binary in PATH, as \
-             https://mamba.readthedocs.io describes under Installation",
-        )?;
-        let progress = Progress::start(format!("installing  {name} (conda-forge, below target)"));
-        remove_dir(&prefix)?;
-        let mut command = Command::new(micromamba);
-        command.args(["create", "--yes", "--override-channels", "--channel", "conda-forge"]);
-        command.arg("--root-prefix").arg(conda.join("root")).arg("--prefix").arg(&prefix).args(packages);
-        setup::logged(&mut command, "micromamba")?;
-        fs::write(stamp, requested)?;
-        progress.finish();
-    }
-    Ok(prefix.join("bin"))
 }

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 use super::{
     Count, Options, command, conformance, decoders,
     figures::Figures,
-    host_software, kubernetes, runtimes,
+    host_software, kubernetes, release, runtimes,
     selection::Selection,
     tier::Tier,
     times::{self, Stopwatch, Time},
@@ -51,7 +51,7 @@ pub(super) struct TierResult {
 
 /// Installs, builds and runs the selected tests.
 pub(super) fn run(options: &Options) -> Result<Report> {
-    setup::ensure(&[Group::Build])?;
+    build::install_toolchain(&[Group::Build], false)?;
     let mut report = Report { results: Vec::new(), total: Count::default(), times: vec![times::heading()] };
     if options.selection() == Selection::Quick {
         run_quick(options, &mut report)?;
@@ -134,6 +134,9 @@ fn build_programs(tiers: &[Tier], full: bool, count: &mut Count) -> Programs {
     if tiers == [Tier::Kubernetes] {
         return ok_or_count(kubernetes::programs(full), "build", count).unwrap_or_default();
     }
+    if tiers == [Tier::Release] {
+        return ok_or_count(release::programs(full), "build", count).unwrap_or_default();
+    }
     if tiers == [Tier::Conformance] {
         return ok_or_count(conformance::programs(), "build", count).unwrap_or_default();
     }
@@ -213,6 +216,8 @@ impl Runner<'_> {
         let kernel = options.kernel.as_deref();
         let outcome = if tier == Tier::Vm {
             vm::run(options.full, options.accept, options.services, kernel).map(|ran| count.add(ran))
+        } else if tier == Tier::Arm64 {
+            vm::arm64::run().map(|ran| count.add(ran))
         } else if tier == Tier::Encryption {
             vm::encryption(kernel).map(|ran| count.add(ran))
         } else if tier == Tier::Decoders {

@@ -43,6 +43,10 @@ pub(super) enum Tier {
     Kubernetes,
     /// Kubernetes' own sig-network e2e tests, on a cluster of three nodes.
     Conformance,
+    /// The output of `dist`: installs by the README's commands, upgrades from the previous release, and migrations.
+    Release,
+    /// The BPF programs and traffic tests in an arm64 VM, and a cluster of both architectures.
+    Arm64,
     /// `overlay ui` in headless Chromium.
     Browser,
     /// Encrypted networks, in VMs whose kernels have WireGuard.
@@ -55,7 +59,7 @@ pub(super) enum Tier {
 
 impl Tier {
     /// The tiers that CI runs. `Vm` is left out because emulation on a busy machine exceeds the tests' timeouts, `Decoders`
-    /// because it recompiles all crates, `Kubernetes` and `Conformance` because they need micromamba, and `Browser` because
+    /// because it recompiles all crates, `Kubernetes` and `Conformance` because they need micromamba, `Release` and `Arm64` because they need further builds, and `Browser` because
     /// it needs Chromium.
     pub(super) const CI: [Self; 18] = [
         // These run while the programs are built. `Unit` is last because its doctests wait for cargo's lock.
@@ -116,6 +120,8 @@ impl Tier {
             Self::Decoders => "decoders",
             Self::Kubernetes => "kubernetes",
             Self::Conformance => "conformance",
+            Self::Release => "release",
+            Self::Arm64 => "arm64",
             Self::Browser => "browser",
             Self::Encryption => "encryption",
             Self::Vm => "vm",
@@ -143,8 +149,18 @@ impl Tier {
             Self::Docker => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Docker],
             Self::Browser => &[Group::Build, Group::Lab, Group::Browser],
             Self::Decoders => &[Group::Build, Group::Decoders],
-            Self::Kubernetes => &[Group::Build, Group::Lab, Group::Deb, Group::Kubernetes],
+            Self::Kubernetes => &[Group::Build, Group::Lab, Group::Deb, Group::Kubernetes, Group::Protocols],
             Self::Conformance => &[Group::Build, Group::Lab, Group::Kubernetes, Group::Conformance],
+            Self::Release => &[
+                Group::Build,
+                Group::Lab,
+                Group::Traffic,
+                Group::Docker,
+                Group::Kubernetes,
+                Group::Dist,
+                Group::Registry,
+            ],
+            Self::Arm64 => &[Group::Build, Group::Lab, Group::Vm, Group::Cross, Group::Arm64],
             Self::Vm => &[Group::Build, Group::Lab, Group::Vm, Group::Docker],
         }
     }
@@ -154,7 +170,8 @@ impl Tier {
         if self == Self::KubeProxy {
             return Some("kube_proxy");
         }
-        (!matches!(self, Self::Unit | Self::Bench | Self::Vm | Self::Decoders)).then(|| self.name())
+        (!matches!(self, Self::Unit | Self::Bench | Self::Vm | Self::Arm64 | Self::Decoders))
+            .then(|| self.name())
     }
 
     /// The number of tests that run at a time, if it is limited. `concurrent`: other tiers run too.
@@ -163,7 +180,7 @@ impl Tier {
             // These mostly wait. When the tier runs alone, each test gets all CPUs, so its figures are meaningful.
             Self::Netns | Self::Hosts | Self::KubeProxy => Some(if concurrent { 3 } else { 1 }),
             // These need the CPUs, and the last test of `faults` prints the figures of the others.
-            Self::Peer | Self::Faults | Self::Soak | Self::Cluster | Self::Compat => Some(1),
+            Self::Peer | Self::Faults | Self::Soak | Self::Cluster | Self::Compat | Self::Release => Some(1),
             // Container engines wait a lot: two tests at a time take two thirds of the time.
             Self::Docker | Self::Cni => Some(2),
             Self::Unit
@@ -178,6 +195,7 @@ impl Tier {
             | Self::Conformance
             | Self::Browser
             | Self::Encryption
+            | Self::Arm64
             | Self::Vm => None,
         }
     }

@@ -249,14 +249,19 @@ fn count_on(series: &'static str, modes: &[&str], program: &Path, options: &Opti
     let taps = has_nics.then(|| Taps::new(&kernel, options.nic == Nic::VirtioTunnel)).transpose()?;
     let machine = Machine { image: &image, disk: disk.as_deref(), clock: Some(Clock::Counts) };
     let mut output = Vec::new();
-    let failures = machine::run_with(taps.as_ref(), &kernel, machine, |line| {
-        if line.starts_with("count: ") {
-            println!("{series}  {line}");
-        }
-        if !counts.read(line) {
-            output.push(line.to_owned());
-        }
-    })?;
+    let failures = machine::run(
+        taps.as_ref().map_or_else(|| Ok(machine::with_hub()), Taps::qemu)?,
+        &kernel,
+        machine,
+        |line| {
+            if line.starts_with("count: ") {
+                println!("{series}  {line}");
+            }
+            if !counts.read(line) {
+                output.push(line.to_owned());
+            }
+        },
+    )?;
     let succeeded = output.iter().any(|line| line.starts_with("vm: ") && line.ends_with(" ended with 0"));
     if !failures.is_empty() || !succeeded || !counts.is_complete(&modes) {
         report::print(series, &counts);

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -48,6 +48,36 @@ pub(super) fn make(
         let copy = root.join("tests").join(name);
         copy_with_libraries(path, &copy, &root)?;
         run(Command::new("strip").arg("--strip-debug").arg(&copy))?;
+    }
+    finish(kernel, &root)
+}
+
+/// Like `make`, for another architecture. `system` is a root file system with busybox and the tools, and the tests are
+/// static.
+pub(super) fn foreign(
+    kernel: &Kernel,
+    system: &Path,
+    tests: &[(&str, PathBuf)],
+    script: &str,
+) -> Result<PathBuf> {
+    let root = begin(kernel, &INIT.replace("/dev/ttyS1", "/dev/console"), &MODULES, script)?;
+    run(Command::new("cp").arg("-a").arg(system.join("usr")).arg(&root))?;
+    symlink("usr/lib", root.join("lib"))?;
+    fs::copy(root.join("usr/bin/busybox"), root.join("bin/busybox"))?;
+    fs::create_dir(root.join("tools"))?;
+    for tool in TOOLS {
+        let path = ["usr/bin", "usr/sbin"]
+            .map(|dir| Path::new(dir).join(tool))
+            .into_iter()
+            .find(|path| root.join(path).is_file());
+        symlink(
+            Path::new("/").join(path.with_context(|| format!("there is no {tool}"))?),
+            root.join("tools").join(tool),
+        )?;
+    }
+    for (name, path) in tests {
+        let strip = format!("{}-linux-gnu-strip", kernel.arch.machine());
+        run(Command::new(strip).arg("--strip-debug").arg(path).arg("-o").arg(root.join("tests").join(name)))?;
     }
     finish(kernel, &root)
 }

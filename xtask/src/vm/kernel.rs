@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use overlay_lab::{output_within, remove_dir, run};
 
-use crate::{debian::Apt, project, setup, ui::Progress};
+use crate::{arch::Arch, debian::Apt, project, setup, ui::Progress};
 
 /// The kernel series that the tier runs on, as in package names: the oldest supported (clsact), one with tcx links, and
 /// the newest.
@@ -28,6 +28,7 @@ const PARTS: [&str; 3] = ["binary", "modules", "base"];
 pub(super) struct Kernel {
     /// As in `6.1`.
     pub(super) series: &'static str,
+    pub(super) arch: Arch,
     /// Contains the package's `boot` and `lib`.
     dir: PathBuf,
     /// As in `6.1.0-31-cloud-amd64`.
@@ -39,18 +40,27 @@ impl Kernel {
     pub(super) fn of(series: &'static str) -> Result<Option<Self>> {
         let dir = project::target_dir().join("vm").join(series);
         if !dir.is_dir() {
-            let found = if series == NEWEST { unpack_next(&dir)? } else { unpack_of(series, &dir)? };
+            let found = if series == NEWEST {
+                unpack_from(&NEXT_RELEASES, NEWEST, Arch::Amd64, &dir)?
+            } else {
+                unpack_of(series, &dir)?
+            };
             if !found {
                 return Ok(None);
             }
         }
+        Self::unpacked(series, Arch::Amd64, dir).map(Some)
+    }
+
+    /// The kernel in a directory.
+    pub(super) fn unpacked(series: &'static str, arch: Arch, dir: PathBuf) -> Result<Self> {
         let modules = dir.join("lib/modules");
         let entry = fs::read_dir(&modules)
             .ok()
             .and_then(|mut entries| entries.next())
             .with_context(|| format!("no modules in {}: remove {}", modules.display(), dir.display()))??;
         let release = entry.file_name().to_string_lossy().into_owned();
-        Ok(Some(Self { series, dir, release }))
+        Ok(Self { series, arch, dir, release })
     }
 
     /// The kernel image.
@@ -109,7 +119,7 @@ impl Kernel {
 fn unpack_of(series: &str, dir: &Path) -> Result<bool> {
     let newest_known = || -> Result<Option<String>> {
         let names = run(Command::new("apt-cache").args(["pkgnames", &image_prefix(series)]))?;
-        Ok(newest(names.lines()).map(str::to_owned))
+        Ok(newest(names.lines(), Arch::Amd64).map(str::to_owned))
     };
     let mut package = newest_known()?;
     if package.is_none() {
@@ -121,15 +131,14 @@ fn unpack_of(series: &str, dir: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// Unpacks the newest kernel from Debian's next releases; returns whether there is one.
-fn unpack_next(dir: &Path) -> Result<bool> {
-    let progress =
-        Progress::start("unpacking   the newest kernel of Debian's next releases (apt, not installed)");
+/// Unpacks the newest kernel of a series from other Debian releases; returns whether there is one.
+pub(super) fn unpack_from(releases: &[&str], series: &str, arch: Arch, dir: &Path) -> Result<bool> {
+    let progress = Progress::start(format!("unpacking   Linux {series} for {arch} (apt, not installed)"));
     let part = staging_dir(dir);
     remove_dir(&part)?;
-    let apt = Apt::of(&NEXT_RELEASES, &part)?;
-    let names = apt.names(&image_prefix(NEWEST))?;
-    let Some(image) = newest(names.iter().map(String::as_str)) else { return Ok(false) };
+    let apt = Apt::for_arch(arch, releases, &part)?;
+    let names = apt.names(&image_prefix(series))?;
+    let Some(image) = newest(names.iter().map(String::as_str), arch) else { return Ok(false) };
     let mut packages = vec![image.to_owned()];
     for part in PARTS {
         let name = image.replacen("-image-", &format!("-{part}-"), 1);
@@ -152,8 +161,8 @@ fn image_prefix(series: &str) -> String {
 }
 
 /// The newest cloud image among these packages.
-fn newest<'a>(names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    names.filter(|name| name.ends_with("-cloud-amd64")).max_by_key(|name| numbers(name))
+fn newest<'a>(names: impl Iterator<Item = &'a str>, arch: Arch) -> Option<&'a str> {
+    names.filter(|name| name.ends_with(&format!("-cloud-{arch}"))).max_by_key(|name| numbers(name))
 }
 
 /// The numbers in a name, for ordering versions numerically.

@@ -14,9 +14,8 @@ use anyhow::{Context as _, Result};
 use super::{
     kernel::Kernel,
     silence::{POLL_INTERVAL, Silence},
-    taps::Taps,
 };
-use crate::project;
+use crate::{arch::Arch, project};
 
 pub(super) const QEMU: &str = "qemu-system-x86_64";
 /// The MAC addresses of the NICs, which share one hub.
@@ -60,20 +59,15 @@ impl Clock {
     }
 }
 
-/// Boots a kernel and passes each line of test output to `line`; returns the failures of the VM itself.
-pub(super) fn run(kernel: &Kernel, machine: Machine<'_>, line: impl FnMut(&str)) -> Result<Vec<String>> {
-    run_with(None, kernel, machine, line)
-}
-
-/// Like `run`. With `taps`, the VM has those NICs instead of the ones on the hub.
-pub(super) fn run_with(
-    taps: Option<&Taps>,
+/// Boots a kernel and passes each line of test output to `line`; returns the failures of the VM itself. `qemu` has the NICs.
+pub(super) fn run(
+    qemu: Command,
     kernel: &Kernel,
     machine: Machine<'_>,
     mut line: impl FnMut(&str),
 ) -> Result<Vec<String>> {
     let log = project::target_dir().join("vm").join(format!("{}.log", kernel.series));
-    let mut qemu = start(taps.map_or_else(|| Ok(with_hub()), Taps::qemu)?, kernel, machine, &log)?;
+    let mut qemu = start(qemu, kernel, machine, &log)?;
     let output = read(qemu.stdout.take().context("qemu has no stdout")?);
     let mut silence = Silence::of(qemu.id());
     let (mut rest, mut ended, mut failures) = (String::new(), false, Vec::new());
@@ -116,7 +110,7 @@ pub(super) fn run_with(
 
 /// The QEMU command, with all NICs on one hub. That needs no host backend, so the NICs have no offloads that XDP would
 /// have to disable.
-fn with_hub() -> Command {
+pub(super) fn with_hub() -> Command {
     let mut qemu = Command::new(QEMU);
     for (index, mac) in NICS.iter().enumerate() {
         qemu.args(["-netdev", &format!("hubport,id=nic{index},hubid=0")]);
@@ -130,7 +124,7 @@ fn start(mut qemu: Command, kernel: &Kernel, machine: Machine<'_>, log: &Path) -
     let Machine { image, disk, clock } = machine;
     // One CPU: the kernel patches its code at run time (static keys), and under TCG another CPU can hit the temporary
     // breakpoint before its handler knows of it, which panics with "Oops: int3".
-    qemu.args(["-accel", "tcg", "-cpu", "max", "-smp", "1"]);
+    qemu.args(["-accel", "tcg", "-smp", "1"]);
     // A VM with a disk keeps its writes in memory.
     qemu.args(["-m", if disk.is_some() { "6144" } else { "2048" }]);
     if let Some(clock) = clock {
@@ -140,11 +134,32 @@ fn start(mut qemu: Command, kernel: &Kernel, machine: Machine<'_>, log: &Path) -
     if let Some(disk) = disk {
         qemu.arg("-drive").arg(format!("file={},format=raw,if=virtio,readonly=on", disk.display()));
     }
-    qemu.args(["-append", "console=ttyS0 panic=-1"]);
     qemu.arg("-kernel").arg(kernel.vmlinuz()).arg("-initrd").arg(image);
-    qemu.arg("-serial").arg(format!("file:{}", log.display())).args(["-serial", "stdio"]);
+    match kernel.arch {
+        Arch::Amd64 => {
+            qemu.args(["-cpu", "max", "-append", "console=ttyS0 panic=-1"]);
+            qemu.arg("-serial").arg(format!("file:{}", log.display())).args(["-serial", "stdio"]);
+        }
+        // The board has one serial port. The CPU `max` would emulate pointer authentication, which is slow.
+        Arch::Arm64 => {
+            qemu.args([
+                "-machine",
+                "virt",
+                "-cpu",
+                "neoverse-n1",
+                "-append",
+                "console=ttyAMA0 loglevel=5 panic=-1",
+            ]);
+            qemu.args([
+                "-chardev",
+                &format!("stdio,id=out,logfile={}", log.display()),
+                "-serial",
+                "chardev:out",
+            ]);
+        }
+    }
     qemu.stdin(Stdio::null()).stdout(Stdio::piped());
-    qemu.spawn().context("cannot start qemu-system-x86_64")
+    qemu.spawn().context("cannot start QEMU")
 }
 
 /// Reads on a thread, so that a hang is noticed, and in chunks, so that a partial line is seen too.

@@ -38,11 +38,27 @@ listen = "{{ .Values.metrics.address }}:{{ .Values.metrics.port }}"
 {{- end }}
 {{- end }}
 
-{{/* Fields common to all containers. The caller appends the capabilities to add. */}}
-{{- define "overlay.container" -}}
+{{/* The flags that say which other network plugins may be on a node. */}}
+{{- define "overlay.neighbours" -}}
+{{ if .Values.cni.allowOther }}, --allow-other{{ end }}{{ if (.Values.kubernetes | default dict).migrate_from_flannel }}, --migrate-from-flannel{{ end }}
+{{- end }}
+
+{{/* Takes the context and a network plugin. In a migration, a label says which plugin each node uses. */}}
+{{- define "overlay.nodeSelector" -}}
+{{- $values := (first .).Values }}
+{{- $label := ($values.kubernetes | default dict).migrate_from_flannel | empty | ternary (dict) (dict "overlay/network" (last .)) }}
+{{- toYaml (merge (deepCopy $label) ($values.nodeSelector | default dict)) }}
+{{- end }}
+
+{{- define "overlay.image" -}}
 image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* Fields common to the unprivileged containers. The caller appends the capabilities to add. */}}
+{{- define "overlay.container" -}}
+{{ include "overlay.image" . }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -30,7 +30,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       nodeSelector:
-        {{- toYaml .Values.nodeSelector | nindent 8 }}
+        {{- include "overlay.nodeSelector" (list . "overlay") | nindent 8 }}
       tolerations:
         {{- toYaml .Values.tolerations | nindent 8 }}
       securityContext:
@@ -38,6 +38,23 @@ spec:
         # The default SELinux type can neither load BPF programs nor write host files.
         seLinuxOptions: {type: spc_t, level: s0}
       initContainers:
+        {{- if .Values.mountBpffs }}
+        - name: mount-bpffs
+          args: [kubernetes, mount-bpffs]
+          {{- include "overlay.image" . | nindent 10 }}
+          # Only a privileged container may propagate a mount to the host.
+          securityContext: {privileged: true}
+          volumeMounts:
+            - {name: bpffs, mountPath: /host/sys/fs/bpf, mountPropagation: Bidirectional}
+        {{- end }}
+        - name: check-node
+          args: [kubernetes, check-node, --pin-dir=/host/sys/fs/bpf/overlay{{ include "overlay.neighbours" . }}]
+          {{- include "overlay.container" . | nindent 10 }}
+              # To probe the kernel, and to read the CNI directory.
+              add: [BPF, DAC_OVERRIDE, NET_ADMIN, PERFMON]
+          volumeMounts:
+            - {name: bpffs, mountPath: /host/sys/fs/bpf, readOnly: true}
+            - {name: cni-conf, mountPath: /etc/cni/net.d, readOnly: true}
         - name: install-plugin
           args: [kubernetes, install-plugin, --host-root=/host]
           {{- include "overlay.container" . | nindent 10 }}
@@ -51,7 +68,7 @@ spec:
             - {name: host-var-lib, mountPath: /host/var/lib, readOnly: true}
         # Last, because the runtime calls the plugin as soon as this file exists.
         - name: install-config
-          args: [kubernetes, install-config{{ if .Values.cni.allowOther }}, --allow-other{{ end }}{{ if (.Values.kubernetes | default dict).allow_ips_annotation }}, --allow-ips-annotation{{ end }}]
+          args: [kubernetes, install-config{{ include "overlay.neighbours" . }}{{ if (.Values.kubernetes | default dict).allow_ips_annotation }}, --allow-ips-annotation{{ end }}]
           {{- include "overlay.container" . | nindent 10 }}
               add: [DAC_OVERRIDE]
           volumeMounts:

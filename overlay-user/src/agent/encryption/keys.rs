@@ -19,9 +19,10 @@ use crate::{
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Encryption {
-    /// This node's public keys, the sending key first.
+    /// This node's public keys and their ports, the sending key first.
     pub(in crate::agent) fn public_keys(&self) -> Vec<NodeKey> {
-        self.keys.public()
+        let with_port = |key: NodeKey| NodeKey { port: Some(self.port(key.round)), ..key };
+        self.keys.public().into_iter().map(with_port).collect()
     }
 
     /// The rounds of this node's keys, the sending key first.
@@ -99,7 +100,7 @@ impl Encryption {
 
     /// This node's keys, if the cluster does not have them yet and the devices are ready to use them.
     pub(in crate::agent) fn keys_to_announce(&self, state: &State) -> Option<Vec<NodeKey>> {
-        let keys = self.keys.public();
+        let keys = self.public_keys();
         let is_announced = state.own_node().is_some_and(|node| node.keys == keys);
         (!is_announced && (self.devices_ready || !state.encrypts())).then_some(keys)
     }

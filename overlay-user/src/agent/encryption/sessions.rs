@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::{
     cluster::Node,
-    wireguard::{NodeKey, PublicKey, Round},
+    wireguard::{NodeKey, PublicKey, Round, SESSION_LIFETIME},
 };
 
-/// The lifetime of a session (`REJECT_AFTER_TIME`). With traffic, a new handshake happens before it ends.
-const SESSION_LIFETIME: u64 = 180;
 /// How long a peer may take to complete a handshake. WireGuard retries every five seconds (`REKEY_TIMEOUT`).
 const HANDSHAKE_TIMEOUT: u64 = 10;
 
@@ -70,7 +68,8 @@ mod tests {
     #[test]
     fn a_node_is_ready_once_its_new_key_has_a_session() {
         let mut sessions = Sessions::default();
-        let key = |round| NodeKey { round: Round::new(round), key: PublicKey::new([round as u8; 32]) };
+        let key =
+            |round| NodeKey { round: Round::new(round), key: PublicKey::new([round as u8; 32]), port: None };
         let node = Node {
             name: "h2".to_owned(),
             vteps: std::net::IpAddr::from([10, 88, 0, 2]).into(),

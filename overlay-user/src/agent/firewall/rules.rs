@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use ipnet::IpNet;
+
 use super::{
     Firewall,
     ports::{Destination, HostPort, endpoint_ports, service_ports},
@@ -31,6 +33,11 @@ impl Firewall {
                 published: state.is_published(id.network()),
                 routed_clients: self.config.routed_clients && state.is_published(id.network()),
                 pods: cluster.pod_cidrs.contains_key(id.network()),
+                unmigrated_pods: cluster
+                    .pod_cidrs
+                    .get(id.network())
+                    .map(|cidrs| IpNet::aggregate(&cidrs.unmigrated))
+                    .unwrap_or_default(),
                 host_backends: host_backends(cluster, state),
             })
         };

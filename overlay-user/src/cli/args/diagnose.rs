@@ -1,15 +1,30 @@
 //! Arguments of `overlay explain`, `check`, `capture` and `ui`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::Args;
 
 use super::Output;
 use crate::kernel::traffic::Probe;
 
+/// How to reach the agents of a Kubernetes cluster from outside.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Kubernetes")]
+pub(in crate::cli) struct Remote {
+    /// Ask the agents of a Kubernetes cluster through its API server, with your kubeconfig
+    #[arg(long)]
+    pub(in crate::cli) kubernetes: bool,
+    /// The kubeconfig context [default: the current one]
+    #[arg(long, value_name = "NAME", requires = "kubernetes")]
+    pub(in crate::cli) context: Option<String>,
+    /// The namespace of the agents' pods [default: kube-system]
+    #[arg(long, value_name = "NAME", requires = "kubernetes")]
+    pub(in crate::cli) agent_namespace: Option<String>,
+}
+
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Explain {
-    /// A container on this node, by its name, endpoint ID, address or Swarm service
+    /// A container on this node, by its name, endpoint ID, address or Swarm service; or a pod or workload
     pub(in crate::cli) from: String,
     /// A container, a service or an address
     pub(in crate::cli) to: String,
@@ -18,6 +33,8 @@ pub(in crate::cli) struct Explain {
     pub(in crate::cli) port: Probe,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
+    #[command(flatten)]
+    pub(in crate::cli) remote: Remote,
 }
 
 #[derive(Debug, Args)]
@@ -27,11 +44,13 @@ pub(in crate::cli) struct Check {
     pub(in crate::cli) bundle: Option<PathBuf>,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
+    #[command(flatten)]
+    pub(in crate::cli) remote: Remote,
 }
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Capture {
-    /// A container on this node, by its name, endpoint ID or address
+    /// A container on this node, by its name, endpoint ID or address; or a pod
     pub(in crate::cli) name: String,
     /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
@@ -45,6 +64,8 @@ pub(in crate::cli) struct Capture {
     /// Stop after this time, such as 30s
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub(in crate::cli) duration: Option<Duration>,
+    #[command(flatten)]
+    pub(in crate::cli) remote: Remote,
 }
 
 #[derive(Debug, Args)]
@@ -52,6 +73,19 @@ pub(in crate::cli) struct Ui {
     /// TCP port on 127.0.0.1 [default: a free one]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub(in crate::cli) port: u16,
+    #[command(flatten)]
+    pub(in crate::cli) remote: Remote,
+}
+
+/// The arguments of `overlay probe`.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct SendProbe {
+    /// The address of a container on this node
+    pub(in crate::cli) from: String,
+    /// The destination; without it, only the interface is examined
+    pub(in crate::cli) to: Option<IpAddr>,
+    #[arg(default_value = "icmp", value_parser = probe)]
+    pub(in crate::cli) port: Probe,
 }
 
 fn probe(text: &str) -> Result<Probe, String> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::Output;
+use super::{Output, Remote};
 
 pub(super) const HELP: &str = "\
 Drops, and what a policy in audit mode would deny, are always kept. Allowed connections are listed only if they were recorded.
@@ -12,9 +12,10 @@ PEER is the name of a container, pod, service or node, an endpoint ID, an addres
 
 Example: overlay flows --denied --from web --to db --since 10m
          overlay flows --cluster --follow
-         overlay flows --cluster --record 1h";
+         overlay flows --cluster --record 1h
+         overlay flows --kubernetes --denied --to shop/db";
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(in crate::cli) struct Flows {
     /// Show only flows from this peer
     #[arg(long, value_name = "PEER")]
@@ -46,6 +47,8 @@ pub(in crate::cli) struct Flows {
     pub(in crate::cli) record: Option<Duration>,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
+    #[command(flatten)]
+    pub(in crate::cli) remote: Remote,
 }
 
 fn duration_or_off(text: &str) -> Result<Duration, String> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
-use super::{Named, Output};
+use super::{Named, Output, Remote};
 
 const ADD_HELP: &str = "\
 RULES is `none`, or rules separated by commas. A rule is a PEER, then its PORTs separated by spaces; without ports it covers all traffic.
@@ -77,8 +77,10 @@ pub(in crate::cli) struct PolicySuggest {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub(in crate::cli) since: Option<Duration>,
     /// How to write the policies [default: labels for Swarm services, toml with the engine file, else command]
-    #[arg(long, value_enum, ignore_case = true)]
+    #[arg(long, value_enum, ignore_case = true, conflicts_with = "kubernetes")]
     pub(in crate::cli) format: Option<SuggestFormat>,
+    #[command(flatten)]
+    pub(in crate::cli) remote: Remote,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

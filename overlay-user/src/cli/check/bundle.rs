@@ -1,12 +1,12 @@
 //! `overlay check --bundle`. It holds only what the API lets anyone read, and so no key and no packet contents.
 
-use std::{fs::OpenOptions, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::Path};
+use std::{io::Write as _, path::Path};
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::Finding;
-use crate::{api::client::Client, kernel::version};
+use crate::{api::client::Client, kernel::version, util::files};
 
 /// The routes below `/v1` whose responses it holds.
 const ROUTES: [&str; 14] = [
@@ -33,7 +33,7 @@ pub(super) async fn write(client: &Client, findings: &[Finding], path: &Path) ->
         let response = client.get::<Value>(&format!("/v1/{route}")).await;
         bundle[route] = response.unwrap_or_else(|error| json!({ "error": error.to_string() }));
     }
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.and_then(|mut file| writeln!(file, "{bundle:#}"))
+    files::create_private(path)
+        .and_then(|mut file| writeln!(file, "{bundle:#}"))
         .with_context(|| format!("cannot write {}", path.display()))
 }

@@ -6,38 +6,41 @@ use futures_util::{StreamExt as _, stream};
 use super::{Finding, Verdict};
 use crate::{
     api::{
-        client::{Client, ClientError, segment},
+        client::{ClientError, segment},
         types::{NodeInfo, NodeState, Ping, Problem, Status},
     },
-    cli::output::print_error,
+    cli::{agents::Agents, output::print_error},
 };
 
 /// How many nodes are checked at a time.
 const CONCURRENCY: usize = 32;
 
-pub(super) async fn check(client: &Client, status: &Status) -> Result<Vec<Finding>> {
-    let mut peers: Vec<NodeInfo> = client.get("/v1/nodes").await?;
+pub(super) async fn check(agents: &Agents, status: &Status) -> Result<Vec<Finding>> {
+    let mut peers: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
     peers.retain(|node| node.kind == "agent" && !matches!(node.state, NodeState::This | NodeState::Gone));
     if peers.len() > CONCURRENCY {
         print_error(&format!("checking {} nodes", peers.len()));
     }
     let others: Vec<_> =
-        stream::iter(&peers).map(|node| check_peer(client, &node.name)).buffered(CONCURRENCY).collect().await;
+        stream::iter(&peers).map(|node| check_peer(agents, &node.name)).buffered(CONCURRENCY).collect().await;
     Ok(of_problems(&format!("node {}", status.node.name), &status.problems)
         .into_iter()
         .chain(others.into_iter().flatten())
         .collect())
 }
 
-async fn check_peer(client: &Client, name: &str) -> Vec<Finding> {
+async fn check_peer(agents: &Agents, name: &str) -> Vec<Finding> {
     let (node, path) = (format!("node {name}"), format!("path to {name}"));
     let routes = [format!("/v1/nodes/{}/problems", segment(name)), format!("/v1/ping/{}", segment(name))];
+    let peer = agents.of(name);
     let (problems, ping) =
-        tokio::join!(client.get::<Vec<Problem>>(&routes[0]), client.get::<Ping>(&routes[1]));
+        tokio::join!(peer.get::<Vec<Problem>>(&routes[0]), agents.home.get::<Ping>(&routes[1]));
     let mut findings = match problems {
         Ok(problems) => of_problems(&node, &problems),
         // The engine or the node's version cannot tell.
-        Err(ClientError::Refused { status: 409, message }) => vec![Finding::unknown(node, message)],
+        Err(ClientError::Refused { status: 409, message }) => {
+            vec![Finding::unknown(node, message.replace("run the command on", "run `overlay check` on"))]
+        }
         Err(error) => vec![Finding::new(node, Err(error.into()))],
     };
     match ping {

@@ -24,6 +24,7 @@ pub(super) async fn check(paths: &Paths) -> Vec<Finding> {
         .into_iter()
         .map(|(name, result)| Finding::new(name, result))
         .collect();
+    findings.extend(preflight::untested_kernel().map(|warning| Finding::unknown("kernel version", warning)));
     if paths.pin_dir.join("maps").exists() {
         findings.push(Finding::new(
             "agent",

@@ -88,7 +88,7 @@ impl Evidence {
             .or_else(|| path.servers.first().filter(|_| path.service.is_none()))
     }
 
-    fn dropped(&self) -> Option<&Flow> {
+    pub(super) fn dropped(&self) -> Option<&Flow> {
         self.flows.iter().find(|flow| flow.verdict == FlowVerdict::Dropped)
     }
 
@@ -177,6 +177,10 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
         // A node's problem is the cause of such a drop.
         let problem = match flow.reason.as_deref() {
             Some("no_route" | "not_encrypted" | "unknown_vtep") => evidence.problem(&OF_PATH),
+            // The endpoints of a node that has just been declared dead are withdrawn.
+            Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => {
+                evidence.problem(&OF_PATH).or_else(|| evidence.blocked_path.as_ref().map(Cause::from))
+            }
             Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS),
             _ => None,
         };

@@ -6,11 +6,11 @@ use anyhow::{Context as _, Result};
 use ipnet::IpNet;
 
 use crate::{
-    api::{
-        client::Client,
-        types::{EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, RouteInfo, ServiceInfo},
+    api::types::{EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, RouteInfo, ServiceInfo},
+    cli::{
+        agents::Agents,
+        container::{self, addresses},
     },
-    cli::container::{self, addresses},
     kernel::traffic::Probe,
     util::words::quoted,
 };
@@ -42,7 +42,8 @@ pub(super) struct Path {
 }
 
 impl Directory {
-    pub(super) async fn fetch(client: &Client) -> Result<Self> {
+    pub(super) async fn fetch(agents: &Agents) -> Result<Self> {
+        let client = &agents.home;
         let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
         Ok(Self {
             dead_nodes: nodes
@@ -50,8 +51,8 @@ impl Directory {
                 .filter(|node| node.state == NodeState::Dead)
                 .map(|node| node.name)
                 .collect(),
-            endpoints: client.get("/v1/endpoints").await?,
-            services: client.get("/v1/services").await?,
+            endpoints: agents.endpoints().await?,
+            services: agents.services().await?,
             networks: client.get("/v1/networks").await?,
             routes: client.get("/v1/routes").await?,
         })

@@ -10,11 +10,8 @@ use anyhow::Result;
 use ipnet::IpNet;
 
 use crate::{
-    api::{
-        client::Client,
-        types::{Flow, FlowPeer, FlowVerdict, LabelledEndpoint, NetworkInfo, NodeInfo, ServiceInfo},
-    },
-    cli::{args::Flows, container::unknown},
+    api::types::{Flow, FlowPeer, FlowVerdict, NetworkInfo, NodeInfo},
+    cli::{agents::Agents, args::Flows, container::unknown},
 };
 
 pub(super) fn matches(args: &Flows, flow: &Flow) -> bool {
@@ -49,33 +46,38 @@ fn names(peer: &FlowPeer) -> impl Iterator<Item = &String> {
 }
 
 /// Refuses a name that neither a flow nor the cluster has, because an empty list would read as "nothing was dropped".
-pub(super) async fn check_names(client: &Client, args: &Flows, flows: &[Flow]) -> Result<()> {
+/// Under Kubernetes, a name without a namespace gets the current one.
+pub(super) async fn resolve_names(agents: &Agents, args: &Flows, flows: &[Flow]) -> Result<Flows> {
+    let mut args = args.clone();
     let of_flow = |flow: &Flow| {
         names(&flow.source).chain(names(&flow.destination)).chain(&flow.service).cloned().collect::<Vec<_>>()
     };
     let mut known: BTreeSet<String> = flows.iter().flat_map(of_flow).collect();
-    for peer in [&args.from, &args.to].into_iter().flatten().filter(|peer| prefix(peer).is_none()) {
+    for peer in [&mut args.from, &mut args.to].into_iter().flatten().filter(|peer| prefix(peer).is_none()) {
         if !known.contains(peer) {
-            known.extend(cluster_names(client).await?);
+            known.extend(cluster_names(agents).await?);
         }
+        *peer = agents.qualify(peer, |name| known.contains(name));
         check("container, service or node", peer, &known)?;
     }
-    let Some(network) = &args.network else { return Ok(()) };
-    let networks: Vec<NetworkInfo> = client.get("/v1/networks").await?;
-    let current = networks.into_iter().map(|network| network.label.unwrap_or(network.name));
-    check("network", network, &current.chain(flows.iter().filter_map(|flow| flow.network.clone())).collect())
+    if let Some(network) = &args.network {
+        let networks: Vec<NetworkInfo> = agents.home.get("/v1/networks").await?;
+        let current = networks.into_iter().map(|network| network.label.unwrap_or(network.name));
+        check(
+            "network",
+            network,
+            &current.chain(flows.iter().filter_map(|flow| flow.network.clone())).collect(),
+        )?;
+    }
+    Ok(args)
 }
 
-async fn cluster_names(client: &Client) -> Result<Vec<String>> {
-    let endpoints: Vec<LabelledEndpoint> = client.get("/v1/endpoints").await?;
-    let services: Vec<ServiceInfo> = client.get("/v1/services").await?;
-    let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
-    let endpoints = endpoints
-        .into_iter()
-        .flat_map(|LabelledEndpoint { info, .. }| [info.name, info.service, Some(info.id)]);
-    let others =
-        services.into_iter().map(|service| service.name).chain(nodes.into_iter().map(|node| node.name));
-    Ok(endpoints.flatten().chain(others).collect())
+async fn cluster_names(agents: &Agents) -> Result<Vec<String>> {
+    let nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
+    let endpoints =
+        agents.endpoints().await?.into_iter().flat_map(|info| [info.name, info.service, Some(info.id)]);
+    let services = agents.services().await?.into_iter().map(|service| service.name);
+    Ok(endpoints.flatten().chain(services).chain(nodes.into_iter().map(|node| node.name)).collect())
 }
 
 fn check(kind: &str, name: &str, known: &BTreeSet<String>) -> Result<()> {

@@ -10,7 +10,7 @@ use crate::{
         client::{ATTACH_TIMEOUT, Client, ClientError},
         types::{Flow, FlowList, FlowQuery, NodeInfo, NodeState, Recording, RecordingStart},
     },
-    cli::output::print_error,
+    cli::{agents::Agents, output::print_error},
     flows::history::MAX_FLOWS,
 };
 
@@ -20,7 +20,11 @@ const CONCURRENCY: usize = 32;
 /// A node that is asked.
 pub(in crate::cli) struct Node {
     pub(in crate::cli) name: String,
+    /// The agent that takes its requests.
+    client: Client,
     is_local: bool,
+    /// What to run on it if it cannot be asked.
+    command: Option<String>,
     /// Its last response, without the flows; `None` if the last request failed.
     pub(in crate::cli) last: Option<FlowList>,
     cursor: u64,
@@ -35,16 +39,30 @@ pub(in crate::cli) struct Nodes {
 }
 
 impl Nodes {
-    pub(in crate::cli) async fn new(client: &Client, is_cluster: bool) -> Result<Self> {
-        let mut all: Vec<NodeInfo> = client.get("/v1/nodes").await?;
+    /// `command` is printed for a node that the engine cannot ask; without it, nothing is.
+    pub(in crate::cli) async fn new(
+        agents: &Agents,
+        is_cluster: bool,
+        command: Option<&str>,
+    ) -> Result<Self> {
+        let mut all: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
+        let is_remote = agents.kubernetes.is_some();
         all.retain(|node| node.kind == "agent" && node.state != NodeState::Gone);
         let (own, peers): (Vec<_>, Vec<_>) = all.into_iter().partition(|node| node.state == NodeState::This);
-        let node = |name, is_local| Node { name, is_local, last: None, cursor: 0, is_reported: false };
+        let node = |name: String, is_local| Node {
+            client: agents.of(&name),
+            command: command.map(str::to_owned),
+            name,
+            is_local,
+            last: None,
+            cursor: 0,
+            is_reported: false,
+        };
         // A node that is not in its cluster has drops too.
         let own = own.into_iter().next().map_or_else(|| "this node".to_owned(), |node| node.name);
         let (mut asked, mut others) =
-            (vec![node(own, true)], peers.into_iter().map(|node| node.name).collect::<Vec<_>>());
-        if is_cluster {
+            (vec![node(own, !is_remote)], peers.into_iter().map(|node| node.name).collect::<Vec<_>>());
+        if is_cluster || is_remote {
             asked.extend(others.drain(..).map(|name| node(name, false)));
         }
         Ok(Self { asked, others })
@@ -56,29 +74,31 @@ impl Nodes {
     }
 
     /// The flows that have changed since the last call, from the least to the most recently seen.
-    pub(in crate::cli) async fn flows(&mut self, client: &Client) -> Result<Vec<Flow>, ClientError> {
+    pub(in crate::cli) async fn flows(&mut self, agents: &Agents) -> Result<Vec<Flow>> {
         let fetch = async |node: &mut Node| {
-            let fetched = node.fetch(client).await;
+            let fetched = node.fetch().await;
             node.check(fetched)
         };
         let lists: Vec<_> = stream::iter(&mut self.asked).map(fetch).buffered(CONCURRENCY).collect().await;
         let mut flows: Vec<Flow> =
             lists.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().flatten().collect();
         flows.sort_by_key(|flow| flow.last_seen);
+        if let Some(cluster) = &agents.kubernetes {
+            cluster.name_flows(&mut flows).await?;
+        }
         Ok(flows)
     }
 
     /// Starts, prolongs or stops the recording, and returns its state on each node that has responded.
     pub(in crate::cli) async fn record(
         &mut self,
-        client: &Client,
         length: Duration,
         at_least: bool,
     ) -> Result<BTreeMap<String, Recording>, ClientError> {
         let seconds = length.as_secs().saturating_add(u64::from(length.subsec_nanos() > 0));
         let record = async |node: &mut Node| {
             let start = RecordingStart { seconds, at_least, node: node.remote_name() };
-            let recording = client.post("/v1/flows/recording", &start, &[], ATTACH_TIMEOUT).await;
+            let recording = node.client.post("/v1/flows/recording", &start, &[], ATTACH_TIMEOUT).await;
             Ok(node.check(recording)?.map(|recording| (node.name.clone(), recording)))
         };
         let states: Vec<_> = stream::iter(&mut self.asked).map(record).buffered(CONCURRENCY).collect().await;
@@ -96,13 +116,13 @@ impl Node {
         (!self.is_local).then(|| self.name.clone())
     }
 
-    async fn fetch(&mut self, client: &Client) -> Result<Vec<Flow>, ClientError> {
+    async fn fetch(&mut self) -> Result<Vec<Flow>, ClientError> {
         let (mut flows, mut count, mut cursor) = (Vec::<Flow>::new(), 0, self.cursor);
         self.last = None;
         loop {
             let query = FlowQuery { after: Some(cursor), node: self.remote_name() };
             let path = format!("/v1/flows?{}", serde_urlencoded::to_string(query).unwrap_or_default());
-            let mut page: FlowList = client.get(&path).await?;
+            let mut page: FlowList = self.client.get(&path).await?;
             (count, cursor) = (count + page.flows.len().max(1), page.cursor);
             // A flow that changes between two pages comes again. On a busy node they would never end.
             flows.retain(|old| page.flows.iter().all(|new| new.id != old.id));
@@ -117,8 +137,15 @@ impl Node {
     /// Prints another node's failure, once. This node's failure ends the command.
     fn check<T>(&mut self, result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
         match result {
-            Err(ClientError::Refused { status: 404 | 409 | 500.., message }) if !self.is_local => {
-                if !std::mem::replace(&mut self.is_reported, true) {
+            Err(ClientError::Refused { status: status @ (404 | 409 | 500..), message }) if !self.is_local => {
+                let message = match status {
+                    409 => self
+                        .command
+                        .as_ref()
+                        .map(|command| message.replace("run the command on", &format!("run `{command}` on"))),
+                    _ => Some(message),
+                };
+                if let Some(message) = message.filter(|_| !std::mem::replace(&mut self.is_reported, true)) {
                     print_error(&message);
                 }
                 Ok(None)

@@ -6,27 +6,32 @@ use anyhow::{Result, ensure};
 use humantime::format_duration;
 
 use crate::{
-    api::{client::Client, types::Status},
+    api::types::{Flow, Status},
     cli::{
+        agents::Agents,
         args::{PolicySuggest, SuggestFormat},
         container::unknown,
         flows::{self, Node, Nodes},
         table::sanitize,
     },
     cluster::{policy::PolicyText, policy_block},
-    flows::suggest::policies,
+    flows::{network_policy::network_policies, suggest::policies},
     util::words::list,
 };
 
-pub(super) async fn run(client: &Client, args: &PolicySuggest) -> Result<String> {
-    let status: Status = client.get("/v1/status").await?;
+pub(super) async fn run(agents: &Agents, args: &PolicySuggest) -> Result<String> {
+    let status: Status = agents.home.get("/v1/status").await?;
     ensure!(
-        status.source.engine != "kubernetes",
-        "NetworkPolicies cannot be suggested; `overlay flows` lists the connections to write one from"
+        status.source.engine != "kubernetes" || agents.kubernetes.is_some(),
+        "NetworkPolicies need the labels of Pods; run the command with --kubernetes where you run kubectl"
     );
-    let mut nodes = Nodes::new(client, status.gossip.is_some()).await?;
-    let mut seen = nodes.flows(client).await?;
+    let mut nodes = Nodes::new(agents, status.gossip.is_some(), Some("overlay policy suggest")).await?;
+    let mut seen = nodes.flows(agents).await?;
     seen.retain(|flow| flows::is_within(flow, args.since));
+    if agents.kubernetes.is_some() {
+        return Ok(coverage("Review it: whatever connected is allowed, and nothing else.", &nodes)
+            + &for_kubernetes(agents, &seen, args)?);
+    }
     let has_tasks = seen.iter().any(|flow| flow.destination.task_of.is_some());
     let format = args.format.unwrap_or(match status.source.engine.as_str() {
         _ if has_tasks => SuggestFormat::Labels,
@@ -50,7 +55,24 @@ pub(super) async fn run(client: &Client, args: &PolicySuggest) -> Result<String>
         );
         all.retain(is_wanted);
     }
-    Ok(coverage(&nodes) + &write(&all, format))
+    Ok(coverage("Try it in audit mode first.", &nodes) + &write(&all, format))
+}
+
+fn for_kubernetes(agents: &Agents, seen: &[Flow], args: &PolicySuggest) -> Result<String> {
+    let mut all = network_policies(seen);
+    ensure!(
+        !all.is_empty(),
+        "no connection of a Pod has been recorded; run `overlay flows --kubernetes --record 1h`, and use the application"
+    );
+    if let Some(wanted) = &args.subjects {
+        let wanted = agents.qualify(wanted, |name| all.contains_key(name));
+        ensure!(
+            all.contains_key(&wanted),
+            unknown("recorded workload", &wanted, all.keys().map(String::as_str))
+        );
+        all.retain(|name, _| *name == wanted);
+    }
+    Ok(all.into_values().collect())
 }
 
 /// The name in a policy's selector.
@@ -59,7 +81,7 @@ fn name(policy: &PolicyText) -> &str {
 }
 
 /// Comments on what the recording has covered.
-fn coverage(nodes: &Nodes) -> String {
+fn coverage(advice: &str, nodes: &Nodes) -> String {
     let length =
         |node: &Node| Some(node.last.as_ref()?.recording.recorded_seconds).filter(|seconds| *seconds > 0);
     let recorded = nodes.asked.iter().filter_map(|node| {
@@ -67,7 +89,7 @@ fn coverage(nodes: &Nodes) -> String {
     });
     let unrecorded = nodes.asked.iter().filter(|node| length(node).is_none()).map(|node| &node.name);
     let missing = list(unrecorded.chain(&nodes.others));
-    let mut lines = vec!["Try it in audit mode first.".to_owned()];
+    let mut lines = vec![advice.to_owned()];
     lines.extend(
         Some(list(recorded)).filter(|nodes| !nodes.is_empty()).map(|nodes| format!("Recorded on {nodes}.")),
     );

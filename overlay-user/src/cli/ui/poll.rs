@@ -14,7 +14,10 @@ use crate::{
         client::{Client, segment},
         types::{Flow, NodeInfo, NodeState, Problem},
     },
-    cli::flows::{Nodes, is_within, losses, renew},
+    cli::{
+        agents::Agents,
+        flows::{Nodes, is_within, losses, renew},
+    },
 };
 
 /// For how long a flow is shown after it was last seen.
@@ -71,10 +74,10 @@ impl Snapshot {
 }
 
 /// Never returns: it outlasts restarts of the agent.
-pub(super) async fn run(client: &Client, snapshot: &Sender<Snapshot>) {
+pub(super) async fn run(agents: &Agents, snapshot: &Sender<Snapshot>) {
     let nodes = async {
         loop {
-            let nodes = client.get::<Vec<NodeInfo>>("/v1/nodes").await;
+            let nodes = agents.home.get::<Vec<NodeInfo>>("/v1/nodes").await;
             snapshot.send_modify(|snapshot| match nodes {
                 Ok(nodes) => (snapshot.nodes, snapshot.error) = (nodes, None),
                 Err(error) => snapshot.error = Some(error.to_string()),
@@ -85,7 +88,8 @@ pub(super) async fn run(client: &Client, snapshot: &Sender<Snapshot>) {
     let reports = async {
         loop {
             let names = snapshot.borrow().live_nodes();
-            let reports = stream::iter(names).map(async |name| (name.clone(), report(client, &name).await));
+            let reports =
+                stream::iter(names).map(async |name| (name.clone(), report(&agents.of(&name), &name).await));
             let reports = reports.buffered(CONCURRENCY).collect().await;
             snapshot.send_modify(|snapshot| snapshot.reports = reports);
             sleep(REPORTS_INTERVAL).await;
@@ -94,7 +98,7 @@ pub(super) async fn run(client: &Client, snapshot: &Sender<Snapshot>) {
     let flows = async {
         loop {
             // The loop of the nodes shows the error.
-            follow(client, snapshot).await.ok();
+            follow(agents, snapshot).await.ok();
             sleep(FLOWS_INTERVAL).await;
         }
     };
@@ -109,17 +113,17 @@ async fn report(client: &Client, node: &str) -> Result<Report, String> {
 }
 
 /// Records and merges the flows of the live nodes, until those change.
-async fn follow(client: &Client, snapshot: &Sender<Snapshot>) -> Result<()> {
+async fn follow(agents: &Agents, snapshot: &Sender<Snapshot>) -> Result<()> {
     // A borrow that lasts across an await would block the other loops for ever.
     let live = snapshot.borrow().live_nodes();
-    let mut nodes = Nodes::new(client, true).await?;
+    let mut nodes = Nodes::new(agents, true, Some("overlay ui")).await?;
     nodes.keep(|name| live.iter().any(|live| live == name));
     let mut renewal = Some(Instant::now());
     while live == snapshot.borrow().live_nodes() {
         if renewal.is_some_and(|due| due <= Instant::now()) {
-            renewal = renew(client, &mut nodes).await?;
+            renewal = renew(&mut nodes).await?;
         }
-        let flows = nodes.flows(client).await?;
+        let flows = nodes.flows(agents).await?;
         snapshot.send_modify(|snapshot| {
             snapshot.merge(flows);
             snapshot.losses = losses(&nodes);

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::{Dockerd, EngineError};
 
 /// The plugin's command, from its config.json. Docker does not tell a plugin its name.
-const ENTRYPOINT: [&str; 3] = ["/overlay", "docker", "plugin"];
+pub(in crate::docker) const ENTRYPOINT: [&str; 3] = ["/overlay", "docker", "plugin"];
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -18,6 +18,7 @@ mod direct;
 mod errors;
 mod events;
 mod fdb;
+pub mod features;
 mod grace;
 mod growth;
 mod hooks;
@@ -77,11 +78,11 @@ pub use self::load::REFERENCE;
 pub use self::{
     connections::ConnectionTable,
     events::{EventReader, PacketEvent},
+    features::has_xdp_metadata as xdp_has_metadata,
     hooks::AttachMode,
     load::{OBJECT, TraceReader, constants},
     multicast::{SnoopReader, SnoopedFrame},
     pins::uninstall,
-    xdp::has_metadata as xdp_has_metadata,
 };
 
 /// Options for opening a pin directory.

@@ -147,8 +147,12 @@ fn inward(interfaces: &[Interface]) -> Vec<Rule> {
         .iter()
         .filter(|iface| iface.routed_clients)
         .map(|iface| Rule::new("routed clients").oifname(&iface.device).state(State::New).accept());
+    let unmigrated = interfaces.iter().flat_map(|iface| {
+        let rule = Rule::new("unmigrated pods").oifname(&iface.device).state(State::New);
+        iface.unmigrated_pods.iter().map(move |subnet| rule.clone().in_subnet(End::Source, *subnet).accept())
+    });
     let last = [Rule::new("published").was_translated().accept(), Rule::new("not published").drop_counted()];
-    same.chain(others).chain(routed).chain(last).collect()
+    same.chain(others).chain(routed).chain(unmigrated).chain(last).collect()
 }
 
 /// Changes packets as they enter a network.

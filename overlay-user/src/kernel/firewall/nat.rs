@@ -99,11 +99,25 @@ pub(super) fn hairpin(interfaces: &[Interface]) -> Vec<Rule> {
 pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
     let Rules { interfaces, translations } = rules;
     let egress = interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
-        let rule = Rule::new(forward_stats::FORWARDED).iifname(&iface.device).oifname_not(&iface.device);
-        iface
-            .subnets
-            .iter()
-            .map(move |subnet| rule.clone().in_subnet(End::Source, *subnet).counted().masquerade())
+        let out = |comment, subnet: &IpNet| {
+            Rule::new(comment)
+                .iifname(&iface.device)
+                .oifname_not(&iface.device)
+                .in_subnet(End::Source, *subnet)
+        };
+        iface.subnets.iter().flat_map(move |subnet| {
+            // Pods see each other's addresses. One rule counts both kinds of connection.
+            let pods =
+                iface.unmigrated_pods.iter().filter(|to| to.addr().is_ipv4() == subnet.addr().is_ipv4());
+            let exempt: Vec<Rule> = pods
+                .map(|to| out("to unmigrated pods", subnet).in_subnet(End::Destination, *to).accept())
+                .collect();
+            let counted = out(forward_stats::FORWARDED, subnet).counted();
+            if exempt.is_empty() {
+                return vec![counted.masquerade()];
+            }
+            [counted].into_iter().chain(exempt).chain([out("masqueraded", subnet).masquerade()]).collect()
+        })
     });
     let external_backends = pod_interfaces(interfaces).flat_map(masquerade_to_external_backends);
     let loopback = rules.loopback_interfaces().map(|iface| {

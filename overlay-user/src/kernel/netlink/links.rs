@@ -126,6 +126,18 @@ impl Host {
         Ok(replies.into_iter().filter_map(link_of_reply).map(|link| (link.ifindex, link)).collect())
     }
 
+    /// Deletes a bridge, if it exists and has no ports.
+    pub async fn remove_empty_bridge(&self, name: &str) -> Result<(), RtnlError> {
+        let links = self.links().await?;
+        let is_it = |link: &&Link| link.name == name && link.kind.as_deref() == Some("bridge");
+        match links.values().find(is_it).map(|bridge| bridge.ifindex) {
+            Some(bridge) if links.values().all(|link| link.controller != Some(bridge)) => {
+                self.delete_link(bridge).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Deletes a device if it exists.
     pub(super) async fn delete_link(&self, ifindex: Ifindex) -> Result<(), RtnlError> {
         let mut message = LinkMessage::default();

@@ -13,7 +13,7 @@ mod source_rules;
 pub use error::VethError;
 pub use gateway_routes::{DefaultRoute, Routing};
 pub use host_end::host_mac;
-pub use pair::Pair;
+pub use pair::{NetkitSupport, Pair};
 
 use super::{
     Host, ethtool,

@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr},
+    time::UNIX_EPOCH,
 };
 
 use netlink_packet_core::NLM_F_DUMP;
@@ -31,7 +32,7 @@ use super::{
 };
 use crate::{
     tables::{Ifindex, state::Peer},
-    wireguard::{PrivateKey, PublicKey},
+    wireguard::{PrivateKey, PublicKey, SESSION_LIFETIME},
 };
 
 /// The device names, for the keys of even and of odd rotation rounds.
@@ -55,7 +56,7 @@ pub struct Device {
 
 /// The desired configuration of a device.
 pub struct DeviceConfig<'a> {
-    /// The UDP port, both local and remote.
+    /// The local UDP port, which is also that of a peer that announces none.
     pub port: u16,
     /// This node's key.
     pub key: &'a PrivateKey,
@@ -96,8 +97,20 @@ struct DeviceState {
 struct PeerState {
     /// Its allowed IPs.
     vteps: BTreeSet<IpAddr>,
+    /// The UDP port of its endpoint.
+    port: u16,
     /// The Unix time of its last handshake in seconds; 0 for never.
     last_handshake: u64,
+}
+
+impl PeerState {
+    /// Whether it must be configured again. The endpoint of a peer that announces no port may have roamed to the right
+    /// one, so it is reset only without a session.
+    fn is_outdated(&self, desired: &Peer, own_port: u16, now: u64) -> bool {
+        let is_down = self.last_handshake + SESSION_LIFETIME <= now;
+        let port = desired.port.or(is_down.then_some(own_port));
+        self.vteps != desired.vteps || port.is_some_and(|port| port != self.port)
+    }
 }
 
 impl Host {
@@ -184,12 +197,14 @@ fn configure(device: &str, desired: &DeviceConfig<'_>) -> io::Result<BTreeMap<Pu
     // Removals first: an allowed IP can belong to only one peer.
     let gone = current.peers.keys().filter(|key| desired.peers.is_none_or(|peers| !peers.contains_key(key)));
     let gone = gone.map(|key| peer(*key, WireguardPeerFlags::RemoveMe, []));
-    let changed =
-        peers().filter(|(key, peer)| current.peers.get(key).is_none_or(|state| state.vteps != peer.vteps));
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let changed = peers().filter(|(key, peer)| {
+        current.peers.get(key).is_none_or(|state| state.is_outdated(peer, desired.port, now))
+    });
     let changed = changed.map(|(key, to)| {
         let allowed = to.vteps.iter().map(|ip| allowed(*ip)).collect();
         let more = [
-            WireguardPeerAttribute::Endpoint(SocketAddr::new(to.to, desired.port)),
+            WireguardPeerAttribute::Endpoint(SocketAddr::new(to.to, to.port.unwrap_or(desired.port))),
             WireguardPeerAttribute::AllowedIps(allowed),
             WireguardPeerAttribute::PersistentKeepalive(KEEPALIVE),
         ];
@@ -286,6 +301,8 @@ impl DeviceState {
         for attribute in attributes {
             if let WireguardPeerAttribute::AllowedIps(allowed) = attribute {
                 state.vteps.extend(allowed.iter().filter_map(address_of));
+            } else if let WireguardPeerAttribute::Endpoint(endpoint) = attribute {
+                state.port = endpoint.port();
             } else if let WireguardPeerAttribute::LastHandshake(time) = attribute {
                 state.last_handshake = time.seconds.try_into().unwrap_or_default();
             }
@@ -309,4 +326,18 @@ fn address_of(allowed: &WireguardAllowedIp) -> Option<IpAddr> {
             if let WireguardAllowedIpAttr::IpAddr(ip) = attribute { Some(*ip) } else { None }
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_follows_the_announced_port_and_otherwise_stays_while_it_works() {
+        let to = IpAddr::from([10, 88, 0, 2]);
+        let state = PeerState { vteps: [to].into(), port: 51_789, last_handshake: 1000 };
+        let is_outdated = |port, now| state.is_outdated(&Peer { to, port, vteps: [to].into() }, 52_000, now);
+        assert!(is_outdated(Some(53_000), 1001) && !is_outdated(Some(51_789), 2000));
+        assert!(is_outdated(None, 2000) && !is_outdated(None, 1001));
+    }
 }

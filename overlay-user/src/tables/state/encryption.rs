@@ -10,7 +10,7 @@ use crate::{
     cluster::{Node, Vteps},
     problem::{Problem, ProblemCode},
     util::words::{list, quoted},
-    wireguard::{PublicKey, Round},
+    wireguard::{NodeKey, PublicKey, Round},
 };
 
 /// A remote node as a WireGuard peer.
@@ -18,6 +18,8 @@ use crate::{
 pub struct Peer {
     /// The initial WireGuard endpoint. It later follows the peer's source address.
     pub to: IpAddr,
+    /// The UDP port that it has announced.
+    pub port: Option<u16>,
     /// Its underlay addresses, the only accepted sources.
     pub vteps: BTreeSet<IpAddr>,
 }
@@ -40,9 +42,11 @@ impl State {
             (BTreeMap::new(), self.keys.iter().map(|key| key.key).collect::<BTreeSet<_>>());
         let Some(cluster) = self.cluster().filter(|_| self.encrypts()) else { return peers };
         for node in self.remote_nodes(cluster, own) {
-            let key = node.keys.iter().find(|key| key.round == round).map(|key| key.key);
-            let (Some(key), Some(to)) = (key, own.destination_for(&node.vteps)) else { continue };
-            if peers.insert(key, Peer { to, vteps: node.vteps.iter().collect() }).is_some() {
+            let key = node.keys.iter().find(|key| key.round == round);
+            let (Some(&NodeKey { key, port, .. }), Some(to)) = (key, own.destination_for(&node.vteps)) else {
+                continue;
+            };
+            if peers.insert(key, Peer { to, port, vteps: node.vteps.iter().collect() }).is_some() {
                 duplicates.insert(key);
             }
         }
@@ -159,7 +163,7 @@ mod tests {
     #[test]
     fn nodes_with_keys_are_peers_while_a_network_is_encrypted() {
         let (own, vtep) = (underlay().vteps, |number| IpAddr::from([10, 88, 0, number]));
-        let peer = |number| Peer { to: vtep(number), vteps: [vtep(number)].into() };
+        let peer = |number| Peer { to: vtep(number), port: None, vteps: [vtep(number)].into() };
         let peers = |text: &str| state_of(text).peers(own, Round::default());
         assert_eq!(peers(&keyed([1, 2, 3])), [(key(2), peer(2)), (key(3), peer(3))].into());
         assert_eq!(peers(&keyed([1, 0, 3])), [(key(3), peer(3))].into());

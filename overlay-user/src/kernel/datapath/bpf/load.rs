@@ -18,13 +18,13 @@ use super::{
     capacities::Capacities,
     connections,
     errors::{refused_by_kernel, unsupported},
+    features,
     hooks::{self, PROGRAMS},
     layouts::{Fit, LAYOUTS},
     pins::{Pins, Set},
-    xdp,
 };
 use crate::{
-    kernel::{datapath::DatapathError, version},
+    kernel::datapath::DatapathError,
     tables::{Ifindex, Program},
 };
 
@@ -44,15 +44,9 @@ const TC_PASS: u32 = u32::MAX;
 /// `XDP_PASS`.
 const XDP_PASS: u32 = 2;
 
-/// `BPF_F_ADJ_ROOM_DECAP_L3_IPV4` and `BPF_F_ADJ_ROOM_DECAP_L3_IPV6`.
-const DECAP_L3_IPV4: u32 = 1 << 7;
-const DECAP_L3_IPV6: u32 = 1 << 8;
-
 /// The load-time constants of the programs. The verifier removes the code that they disable.
 pub fn constants(trace_sample: u32) -> [(&'static str, u32); 3] {
-    let has_decap_flags = version::at_least(&version::release(), version::DECAP_L3_FLAGS);
-    let flags = if has_decap_flags { DECAP_L3_IPV4 | DECAP_L3_IPV6 } else { 0 };
-    let metadata = u32::from(xdp::has_metadata());
+    let (flags, metadata) = (features::decap_flags(), features::has_xdp_metadata().into());
     [("TRACE_SAMPLE", trace_sample), ("DECAP_FLAGS", flags), ("XDP_METADATA", metadata)]
 }
 

@@ -1,30 +1,17 @@
 //! Attaches `xdp_underlay` to the underlay device by a pinned XDP link (Linux 5.9), in native mode only.
 
-use std::{fs, path::Path, sync::LazyLock};
+use std::{fs, path::Path};
 
-use aya::{
-    programs::{
-        ProgramError, ProgramType, Xdp, XdpMode,
-        links::{FdLink, PinnedLink},
-        xdp::XdpLink,
-    },
-    sys::{BpfHelper, is_helper_supported},
+use aya::programs::{
+    ProgramError, Xdp, XdpMode,
+    links::{FdLink, PinnedLink},
+    xdp::XdpLink,
 };
 use aya_obj::programs::XdpAttachType;
 use rustix::io::Errno;
 
 use super::errors::{attach, failed};
 use crate::{kernel::datapath::DatapathError, tables::Hook};
-
-/// Whether XDP can prepend metadata for `from_underlay`, and so decapsulate. Some hardened kernels forbid it (seen on a
-/// 6.18 that offers `bpf_xdp_adjust_meta` to no program type).
-pub fn has_metadata() -> bool {
-    static FOUND: LazyLock<bool> = LazyLock::new(|| {
-        // If the probe itself is not permitted, loading the programs reports that later.
-        is_helper_supported(ProgramType::Xdp, BpfHelper::BPF_FUNC_xdp_adjust_meta).unwrap_or(true)
-    });
-    *FOUND
-}
 
 /// Attaches a pinned program by a link pinned at `path`, or swaps the program of the existing link.
 pub(super) fn attach_at(path: &Path, program: &Path, hook: Hook, device: &str) -> Result<(), DatapathError> {

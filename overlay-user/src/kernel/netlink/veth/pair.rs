@@ -84,18 +84,30 @@ pub(super) fn message(fds: &NamespaceFds, spec: &VethSpec) -> LinkMessage {
     message
 }
 
+/// What a kernel's netkit can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NetkitSupport {
+    /// The kernel has no netkit.
+    None,
+    /// It has netkit.
+    Basic,
+    /// A pair can also be given headroom (Linux 6.14).
+    WithHeadroom,
+}
+
 impl Host {
-    /// Whether this kernel has netkit. Probes by creating a device with a multicast MAC address, which always fails.
-    pub async fn has_netkit(&self) -> Result<bool, RtnlError> {
+    /// Probes by creating a device with a multicast MAC address, which always fails. A kernel that knows the headroom
+    /// attribute refuses its length first.
+    pub async fn netkit_support(&self) -> Result<NetkitSupport, RtnlError> {
+        let headroom = InfoNetkit::Other(DefaultNla::new(IFLA_NETKIT_HEADROOM, Vec::new()));
+        let info = vec![LinkInfo::Kind(InfoKind::Netkit), LinkInfo::Data(InfoData::Netkit(vec![headroom]))];
         let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::Address(vec![0xff; 6]),
-            LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Netkit)]),
-        ];
+        message.attributes = vec![LinkAttribute::Address(vec![0xff; 6]), LinkAttribute::LinkInfo(info)];
         match self.rtnl.request(RouteNetlinkMessage::NewLink(message), Verb::Create).await {
-            Err(error) if error.errno() == Some(Errno::OPNOTSUPP) => Ok(false),
+            Err(error) if error.errno() == Some(Errno::OPNOTSUPP) => Ok(NetkitSupport::None),
+            Err(error) if error.errno() == Some(Errno::RANGE) => Ok(NetkitSupport::WithHeadroom),
             Err(error) if error.errno().is_none() => Err(error),
-            Ok(_) | Err(_) => Ok(true),
+            Ok(_) | Err(_) => Ok(NetkitSupport::Basic),
         }
     }
 }

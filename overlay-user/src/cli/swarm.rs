@@ -1,0 +1,43 @@
+//! `overlay swarm`.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use super::{
+    args::{Rollout, Swarm},
+    commands::exit_code,
+    output::{print_error, render},
+    table::table,
+};
+use crate::{
+    docker::install::{self, Action, NodeResult, Outcome},
+    paths::Paths,
+};
+
+pub(super) async fn run(paths: &Paths, command: &Swarm) -> Result<(String, ExitCode)> {
+    let (action, Rollout { options, output }) = match command {
+        Swarm::Install(rollout) => (Action::Install, rollout),
+        Swarm::Upgrade(rollout) => (Action::Upgrade, rollout),
+        Swarm::Uninstall(rollout) => (Action::Uninstall, rollout),
+    };
+    if options.local {
+        let message = install::on_this_node(paths, action, options).await?;
+        return Ok((render(*output, &message, |message| format!("{message}\n"))?, ExitCode::SUCCESS));
+    }
+    let results = install::on_all_nodes(action, options, &print_error).await?;
+    let code = exit_code(results.iter().all(|node| node.result != Outcome::Failed));
+    Ok((render(*output, &results, |results| to_text(results))?, code))
+}
+
+fn to_text(results: &[NodeResult]) -> String {
+    let rows = results.iter().map(|NodeResult { node, result, message }| {
+        let result = match result {
+            Outcome::Ok => "ok",
+            Outcome::Skipped => "skipped",
+            Outcome::Failed => "FAILED",
+        };
+        [node.clone(), result.to_owned(), message.clone()]
+    });
+    table(["NODE", "RESULT", "DETAILS"], rows, "the swarm has no nodes")
+}
