@@ -1,0 +1,39 @@
+//! The releases, the registry, and the commands in the manual.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use anyhow::{Context as _, Result};
+use overlay_lab::{Process, registry};
+use overlay_tests::kubernetes::path_from_env;
+
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The server in the tests' containers.
+pub(crate) const ANSWER: &str = env!("CARGO_BIN_EXE_answer");
+
+pub(crate) fn dist() -> Result<PathBuf> {
+    path_from_env("OVERLAY_DIST_DIR")
+}
+
+/// A file of the previous release.
+pub(crate) fn previous(name: &str) -> Result<String> {
+    Ok(path_from_env("OVERLAY_PREVIOUS_DIR")?.join(name).display().to_string())
+}
+
+/// Starts the registry on a host. `env` is that command on the host.
+pub(crate) fn start_registry(mut env: Command, needs_login: bool) -> Result<Process> {
+    Process::spawn(registry::serve(&mut env, &path_from_env("OVERLAY_REGISTRY_DIR")?, needs_login)?)
+}
+
+/// The lines of a shell block under a heading, counted from 0.
+pub(crate) fn commands(page: &str, heading: &str, block: usize) -> Result<Vec<String>> {
+    let text = fs::read_to_string(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(page))?;
+    let (_, section) =
+        text.split_once(&format!("# {heading}\n")).with_context(|| format!("{page} has no {heading}"))?;
+    let block = section.split("```sh\n").nth(block + 1).and_then(|rest| rest.split("```").next());
+    Ok(block.context("there is no such block")?.lines().map(str::to_owned).collect())
+}
+
+/// A script that runs these lines where the release's files are, as a user would.
+pub(crate) fn typed(lines: &str) -> Result<String> {
+    Ok(format!("set -e -o pipefail; cd '{}'; REGISTRY={}\n{lines}", dist()?.display(), registry::NAME))
+}

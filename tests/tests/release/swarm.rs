@@ -1,0 +1,184 @@
+//! `overlay swarm`, from a registry.
+
+use std::{path::Path, time::Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use data_encoding::BASE64;
+use overlay_lab::{
+    Process,
+    docker::{BUSYBOX, CONVERGE_TIMEOUT, DockerLab, Engine, LabOptions, WEB, resolve, until},
+    figure, registry,
+};
+use overlay_tests::kubernetes::path_from_env;
+use serde_json::json;
+
+use crate::{
+    client::loses_nothing,
+    inputs::{ANSWER, VERSION, commands, previous, start_registry, typed},
+};
+
+const CLI: &str = "/var/lib/overlay/bin/overlay";
+
+/// A swarm without the plugin.
+pub(crate) fn options(name: &str, hosts: u8) -> Result<LabOptions> {
+    Ok(LabOptions {
+        name: format!("ovr-{name}"),
+        hosts,
+        cable: false,
+        driver: "overlay:ebpf".to_owned(),
+        swarm: true,
+        plugin: None,
+        engine: Some(path_from_env("OVERLAY_ENGINE_DIR")?),
+        one_machine: false,
+        plugin_last: false,
+    })
+}
+
+pub(crate) fn registries(lab: &DockerLab, needs_login: bool) -> Result<Vec<Process>> {
+    lab.engines.iter().map(|engine| start_registry(engine.command("env"), needs_login)).collect()
+}
+
+/// Runs lines of the manual on a host, with the engine's own CLI.
+pub(crate) fn sh(engine: &Engine, lines: &str) -> Result<String> {
+    let path = format!("PATH={}:/usr/sbin:/usr/bin", path_from_env("OVERLAY_ENGINE_DIR")?.display());
+    engine.run(&["env", "-i", &path, "HOME=/run", "bash", "-c", &typed(lines)?])
+}
+
+/// The README's command, with other words after `swarm`.
+pub(crate) fn swarm_command(words: &str) -> Result<String> {
+    Ok(commands("README.md", "Docker Swarm", 0)?[0].replace("swarm install", &format!("swarm {words}")))
+}
+
+fn plugins(engine: &Engine) -> Result<String> {
+    engine.docker(&["plugin", "ls", "--format", "{{.Name}} {{.Enabled}}"])
+}
+
+fn refused(result: Result<String>, words: &[&str]) -> Result<()> {
+    let message = format!("{:#}", result.err().context("it succeeded")?);
+    ensure!(words.iter().all(|word| message.contains(word)), "{message}");
+    Ok(())
+}
+
+#[test]
+fn the_readme_installs_and_later_nodes_follow() -> Result<()> {
+    let lab = DockerLab::up(&LabOptions { swarm: false, ..options("install", 3)? })?;
+    let (_registries, manager, late) = (registries(&lab, false)?, lab.manager()?, lab.engine(2)?);
+    for engine in &lab.engines {
+        engine.docker(&["tag", WEB, "nginx"])?;
+        engine.docker(&["tag", BUSYBOX, "busybox"])?;
+    }
+    refused(sh(manager, &swarm_command("install")?), &["not a swarm manager"])?;
+    manager.docker(&["swarm", "init", "--advertise-addr", &manager.address.to_string()])?;
+    lab.join(1)?;
+    manager.docker(&["image", "rm", &format!("{}/overlay:{VERSION}", registry::NAME)])?;
+
+    let (lines, start) = (commands("README.md", "Docker Swarm", 0)?, Instant::now());
+    let (request, steps) = lines.split_last().context("no commands")?;
+    for line in steps {
+        println!("{line}\n{}", sh(manager, line)?.lines().take(4).collect::<Vec<_>>().join("\n"));
+        figure("swarm", &format!("seconds until `{}` ends", &line[..21]), start.elapsed().as_secs());
+    }
+    let remote =
+        lab.tasks("web")?.into_iter().find(|task| task.host == 1).context("no task on the worker")?;
+    until("the other node replies", CONVERGE_TIMEOUT, || {
+        ensure!(sh(manager, request)? == remote.hostname, "this node has replied");
+        Ok(())
+    })?;
+    figure("swarm", "seconds from nothing to a request between two nodes", start.elapsed().as_secs());
+
+    lab.join(2)?;
+    until("the new node has the plugin", CONVERGE_TIMEOUT * 2, || late.run(&[CLI, "status"]))?;
+    ensure!(plugins(late)? == "overlay:ebpf true");
+    ensure!(sh(manager, &swarm_command("install")?)?.matches("already").count() == 3);
+
+    refused(sh(manager, &swarm_command("uninstall")?), &["these networks use the plugin: blue"])?;
+    manager.docker(&["service", "rm", "web"])?;
+    lab.network_remove("blue")?;
+    sh(manager, &swarm_command("uninstall")?)?;
+    for engine in &lab.engines {
+        ensure!(plugins(engine)?.is_empty());
+        engine.run(&[
+            "sh",
+            "-c",
+            "! ls -d /sys/fs/bpf/overlay && ! ls -d /var/lib/overlay && ! ip link | grep overlay",
+        ])?;
+    }
+    ensure!(manager.docker(&["service", "ls", "--quiet"])?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn an_unfit_node_stays_unchanged_and_a_second_run_completes() -> Result<()> {
+    // The machine's own, older engine.
+    let lab = DockerLab::up(&LabOptions { engine: None, ..options("unfit", 2)? })?;
+    let (_registries, manager, worker) = (registries(&lab, false)?, lab.manager()?, lab.engine(1)?);
+    let install = || manager.run(&["bash", "-c", &typed(&swarm_command("install")?)?]);
+    worker.run(&["umount", "/sys/fs/bpf"])?;
+    refused(install(), &["h2", "FAILED", "the host has no BPF file system", "installed"])?;
+    ensure!(plugins(worker)?.is_empty() && plugins(manager)?.ends_with("true"));
+    worker.run(&["mount", "-t", "bpf", "bpf", "/sys/fs/bpf"])?;
+    install()?;
+    lab.engines.iter().try_for_each(|engine| {
+        until("it is healthy", CONVERGE_TIMEOUT, || engine.run(&[CLI, "check"])).map(drop)
+    })
+}
+
+#[test]
+fn an_upgrade_from_the_previous_release_keeps_name_state_and_connections() -> Result<()> {
+    const OLD_NAME: &str = "overlay:0.1";
+    let plugin = Some(previous("plugin")?.into());
+    let lab = DockerLab::up(&LabOptions { driver: OLD_NAME.to_owned(), plugin, ..options("upgrade", 2)? })?;
+    let (_registries, manager) = (registries(&lab, true)?, lab.manager()?);
+    lab.add_program(Path::new(ANSWER), "answer:test")?;
+    lab.network_create("blue", &[])?;
+    let create = "docker service create --detach --no-resolve-image --network blue --mode global --name";
+    sh(manager, &format!("{create} web answer:test; {create} client {BUSYBOX} sleep 1000000"))?;
+    lab.wait_tasks("web", 2)?;
+    let client = lab.wait_tasks("client", 2)?.remove(0);
+    let vip = until("the service responds", CONVERGE_TIMEOUT, || {
+        manager.exec(&client.id, &["timeout", "2", "wget", "-qO-", "http://web"])?;
+        resolve(&lab.engines, &client, "web")?.pop_first().context("no VIP")
+    })?;
+    let state = || {
+        let lists = format!(
+            "for list in network endpoint service; do {CLI} $list list | tail -n +2 | cut -d' ' -f1 | sort; done; {CLI} cluster key list -o json | grep '\"id'"
+        );
+        lab.engines.iter().map(|engine| sh(engine, &lists)).collect::<Result<Vec<_>>>()
+    };
+    let before = until("both nodes know everything", CONVERGE_TIMEOUT, || {
+        let state = state()?;
+        ensure!(state[0] == state[1] && state[0].lines().count() == 8, "{state:?}");
+        Ok(state)
+    })?;
+
+    let auth = json!({ "auths": { registry::NAME: { "auth": BASE64.encode(registry::LOGIN.join(":").as_bytes()) } } });
+    sh(manager, &format!("mkdir -p ~/.docker; echo '{auth}' > ~/.docker/config.json"))?;
+    refused(
+        sh(manager, &swarm_command("upgrade")?),
+        &["h2", "FAILED", "--with-registry-auth", "stopped at its first failure"],
+    )?;
+    loses_nothing("swarm upgrade", &client.netns, (vip, 80).into(), || {
+        sh(
+            manager,
+            &commands("docs/swarm.md", "Registries with a login", 0)?
+                .join("\n")
+                .replace("swarm install", "swarm upgrade"),
+        )
+        .map(|printed| println!("{printed}"))
+    })?;
+    for engine in &lab.engines {
+        ensure!(
+            plugins(engine)? == format!("{OLD_NAME} true")
+                && engine.run(&[CLI, "--version"])?.contains(VERSION)
+        );
+        until("it is healthy", CONVERGE_TIMEOUT, || engine.run(&[CLI, "status"]))?;
+    }
+    ensure!(state()? == before, "{before:?} became {:?}", state()?);
+    // New tasks start on the old network, and on a new one under the old name.
+    lab.network_create("red", &[])?;
+    for network in ["blue", "red"] {
+        lab.service_create(network, network, &["--mode", "global"], &[WEB])?;
+        lab.wait_tasks(network, 2)?;
+    }
+    Ok(())
+}
