@@ -33,7 +33,7 @@ const MAX_REFUSAL: usize = (MAX_RESPONSE - 64) / r"\u0000".len();
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Authorises key requests.
-pub(crate) trait Grants: Send + Sync + 'static {
+pub(in crate::docker) trait Grants: Send + Sync + 'static {
     /// Returns the current join token and a name for an authenticated node. The swarm may have removed the node since
     /// it got its certificate, so implementations must check with the engine. The whole exchange has 5 s.
     ///
@@ -64,7 +64,7 @@ enum ServeError {
 
 /// Serves until the future is dropped, which also closes all connections. [`Identity::load`] is called with `dir` for
 /// each connection.
-pub(crate) async fn serve(listener: TcpListener, dir: PathBuf, grants: impl Grants) {
+pub(in crate::docker) async fn serve(listener: TcpListener, dir: PathBuf, grants: impl Grants) {
     let server = Arc::new(Server { dir, grants, fault: Mutex::default() });
     let slots = Slots::new();
     let mut connections = JoinSet::new();
