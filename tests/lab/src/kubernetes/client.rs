@@ -11,6 +11,7 @@ use anyhow::Result;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
+    io::retry_on_intr,
     net::{self, AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType, sockopt},
 };
 
@@ -82,7 +83,7 @@ pub fn wait<'c>(connections: impl IntoIterator<Item = &'c mut Connection>, idle:
     loop {
         pending.retain(|connection| connection.is_pending());
         let mut fds: Vec<_> = pending.iter().map(|connection| connection.poll_fd()).collect();
-        if fds.is_empty() || rustix::io::retry_on_intr(|| poll(&mut fds, Some(&idle)))? == 0 {
+        if fds.is_empty() || retry_on_intr(|| poll(&mut fds, Some(&idle)))? == 0 {
             return Ok(());
         }
         let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
@@ -224,7 +225,8 @@ impl Connection {
 
     fn receive(&mut self) -> Result<(), Errno> {
         let mut buffer = vec![0; self.request.len() + 1];
-        let (length, _) = net::recv(&self.socket, &mut buffer[..], RecvFlags::empty())?;
+        // With a timeout, even an ignored signal interrupts the call, such as SIGCHLD while another thread spawns.
+        let (length, _) = retry_on_intr(|| net::recv(&self.socket, &mut buffer[..], RecvFlags::empty()))?;
         self.reply.extend(&buffer[..length]);
         if length == 0 {
             self.outcome = Outcome::Closed;

@@ -1,7 +1,7 @@
 //! Turning enforcement on, starting pods, and failures of the agent and of the API server.
 
 use std::{
-    net::{Ipv4Addr, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
@@ -145,7 +145,12 @@ fn first_packet_of_a_pod_meets_its_policy() -> Result<()> {
                 let outcome =
                     client::ask(&pod.netns, Protocol::Udp, (cluster.pod("sink").ips.v6, PORT).into())?;
                 ensure!(matches!(outcome, Outcome::Answered { .. }), "{outcome:?}");
-                while allowed.recv_from(&mut [0])?.1.ip() != pod.ips.v4 {}
+                // With a timeout, even an ignored SIGCHLD can interrupt the call.
+                let receive = || rustix::net::recvfrom(&allowed, &mut [0], rustix::net::RecvFlags::empty());
+                let sender = || {
+                    anyhow::Ok(rustix::io::retry_on_intr(receive)?.2.map(SocketAddr::try_from).transpose()?)
+                };
+                while sender()?.is_none_or(|from| from.ip() != pod.ips.v4) {}
                 Ok(())
             });
             stop.store(true, Ordering::Relaxed);
