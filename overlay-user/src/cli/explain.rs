@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     api::{
-        client::segment,
+        client::{ClientError, segment},
         types::{EndpointInfo, Flow, Ping, Problem},
     },
     kernel::traffic::Outcome,
@@ -135,13 +135,14 @@ async fn examine_server(agents: &Agents, path: &Path, evidence: &mut Evidence) -
     if server.node == path.from.node {
         return Ok(());
     }
-    // An agent knows no remote pod. An endpoint may have been withdrawn since, so its node is the fallback.
-    for target in [&server.id, &server.node].into_iter().skip(usize::from(agents.kubernetes.is_some())) {
-        if let Ok(ping) = agents.home.get::<Ping>(&format!("/v1/ping/{}", segment(target))).await {
+    // An agent knows no remote pod.
+    let target = if agents.kubernetes.is_some() { &server.node } else { &server.id };
+    match agents.home.get::<Ping>(&format!("/v1/ping/{}", segment(target))).await {
+        Ok(ping) => {
             evidence.is_server_down |= ping.endpoint_down;
             evidence.blocked_path = ping.problem;
-            break;
         }
+        Err(error) => evidence.is_withdrawn = matches!(error, ClientError::Refused { status: 404, .. }),
     }
     if !evidence.unasked.contains(&server.node) {
         evidence.problems.extend(problems(&server.node).await.unwrap_or_default());

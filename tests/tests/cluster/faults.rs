@@ -54,7 +54,7 @@ const OF_HOSTS: [Fault; 5] = [
     fault("way_blocked", "UDP port 4789", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;udp dport 4789 drop;};}'", TO_DB, "underlay: nft delete table bridge t"]),
     fault("way_blocked", "UDP port 4789", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.2 udp dport 4789 drop;};}'", TO_DB, "underlay: nft delete table bridge t"]),
     fault("not_forwarding", "ip_forward", ["h1: overlay network update blue --egress; h2: ip addr add 192.0.2.2/32 dev lo; h1: ip route add 192.0.2.2 via 10.88.0.2; h1: sysctl -w net.ipv4.ip_forward=0", "web 192.0.2.2", "h1: sysctl -w net.ipv4.ip_forward=1"]),
-    fault("egress_blocked", "firewall", ["h1: nft 'add table inet t { chain c { type filter hook forward priority 0;drop;};}'", "web 192.0.2.2", "h1: nft delete table inet t"]),
+    fault("filtered", "drops egress traffic", ["h1: nft 'add table inet t { chain c { type filter hook forward priority 0;drop;};}'", "web 192.0.2.2", "h1: nft delete table inet t"]),
 ];
 
 /// `web` on the first host, and `db`, which listens on 5432, on the second.

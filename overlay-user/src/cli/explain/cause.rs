@@ -66,6 +66,8 @@ pub(super) struct Evidence {
     pub(super) outcome: Outcome,
     pub(super) is_source_up: bool,
     pub(super) is_server_down: bool,
+    /// Whether the server's endpoint has left the cluster since the probe was planned.
+    pub(super) is_withdrawn: bool,
     /// The probe's flows.
     pub(super) flows: Vec<Flow>,
     /// The nodes on the path that could not be asked.
@@ -178,10 +180,18 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
         let problem = match flow.reason.as_deref() {
             Some("no_route" | "not_encrypted" | "unknown_vtep") => evidence.problem(&OF_PATH),
             // The endpoints of a node that has just been declared dead are withdrawn.
-            Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => {
-                evidence.problem(&OF_PATH).or_else(|| evidence.blocked_path.as_ref().map(Cause::from))
-            }
-            Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS),
+            Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => evidence
+                .problem(&OF_PATH)
+                .or_else(|| evidence.blocked_path.as_ref().map(Cause::from))
+                .or_else(|| {
+                    (!evidence.unasked.is_empty() && evidence.is_withdrawn)
+                        .then(|| of_dead_nodes(to, &evidence.unasked))
+                }),
+            Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS).or_else(|| {
+                let message = format!("node {} has not set up the egress of this network yet", flow.node);
+                let remedy = "try again in a few seconds, then run `overlay status` there";
+                (!contains(&path.network, path.address)).then(|| Cause::new("not_routed", message, remedy))
+            }),
             _ => None,
         };
         return problem.unwrap_or_else(|| of_drop(path, flow));

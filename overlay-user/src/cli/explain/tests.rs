@@ -6,7 +6,11 @@ use super::{
     cause::{Evidence, find, without_probe},
     path::{Directory, Path},
 };
-use crate::{api::types::Flow, flows::sample::flow, kernel::traffic::Probe};
+use crate::{
+    api::types::{Flow, FlowVerdict},
+    flows::sample::flow,
+    kernel::traffic::Probe,
+};
 
 /// `web` is on this node in two networks. `db` and `cache` are on another, in one each; `far` is in a third.
 fn path(to: &str) -> anyhow::Result<Path> {
@@ -64,4 +68,20 @@ fn a_node_that_cannot_be_asked_is_not_blamed() {
         [code(&["h2"], &both[..1]), code(&[], &both[..1]), code(&[], &both)],
         ["node_not_asked", "lost_on_underlay", "no_reply"]
     );
+}
+
+#[test]
+fn a_neighbour_table_is_not_blamed_while_a_node_is_declared_dead() {
+    let dropped =
+        Flow { verdict: FlowVerdict::Dropped, reason: Some("unknown_mac".into()), ..flow("web", "db", 80) };
+    let code = |is_withdrawn| {
+        let evidence = Evidence {
+            flows: vec![dropped.clone()],
+            unasked: vec!["h2".into()],
+            is_withdrawn,
+            ..Evidence::default()
+        };
+        find(&path("db").expect("a path"), &evidence).code
+    };
+    assert_eq!([code(true), code(false)], ["node_dead", "unknown_mac"]);
 }
