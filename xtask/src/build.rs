@@ -16,6 +16,7 @@ use crate::{
     arch::Arch,
     project,
     setup::{self, Group},
+    ui::Progress,
 };
 
 /// Build options.
@@ -39,8 +40,13 @@ pub(crate) fn install_toolchain(groups: &[Group], release: bool) -> Result<()> {
     }
     thread::scope(|scope| {
         // It stops at the BPF programs. The next build continues there, and reports any other error.
-        scope.spawn(|| overlay_command(release, &["--keep-going"]).stderr(Stdio::null()).status());
-        setup::ensure(groups)
+        let compiler =
+            scope.spawn(|| overlay_command(release, &["--keep-going"]).stderr(Stdio::null()).status());
+        setup::ensure(groups)?;
+        let progress = Progress::start("compiling   overlay and its dependencies");
+        let _repeated_by_the_caller = compiler.join();
+        progress.finish();
+        Ok(())
     })
 }
 
