@@ -80,7 +80,7 @@ async fn sync<A: AgentApi>(
     state: &mut SyncState,
 ) -> anyhow::Result<bool> {
     let used = || view.services.values().flat_map(|service| &service.networks);
-    if used().any(|id| !state.networks.contains_key(id)) {
+    if used().any(|id| state.networks.get(id).is_none_or(|network| network.is_pending)) {
         let listed = engine.network_specs().await?;
         // The engine does not list the swarm's own `host` and `bridge`.
         let unlisted =

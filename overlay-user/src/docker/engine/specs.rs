@@ -28,12 +28,14 @@ pub(in crate::docker) struct ServiceSpec {
     pub(in crate::docker) has_mesh_ports: bool,
 }
 
-/// A network. None of this changes while it exists.
+/// A network. None of this changes once it is allocated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::docker) struct NetworkSpec {
     pub(in crate::docker) name: String,
     /// Its options, if it is ours; `internal` includes `--internal`.
     pub(in crate::docker) options: Options,
+    /// Whether it is not allocated yet. Until then, the engine lists it without its driver and options.
+    pub(in crate::docker) is_pending: bool,
 }
 
 /// The engine's `ServiceSpec`.
@@ -122,7 +124,8 @@ impl Dockerd {
             let texts = network.options.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
             let mut options = Options::read(texts).unwrap_or_default();
             options.internal |= network.internal == Some(true);
-            Some((network.id?, NetworkSpec { name: network.name?, options }))
+            let is_pending = network.driver.is_none_or(|driver| driver.is_empty());
+            Some((network.id?, NetworkSpec { name: network.name?, options, is_pending }))
         });
         Ok(specs.collect())
     }

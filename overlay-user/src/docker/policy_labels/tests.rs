@@ -26,7 +26,7 @@ fn apply(db: ServiceSpec, existing: &mut Vec<PolicyInfo>) -> (String, String) {
             policy: id == "policy",
             ..Options::default()
         };
-        (id.to_owned(), NetworkSpec { name: id.to_owned(), options })
+        (id.to_owned(), NetworkSpec { name: id.to_owned(), options, is_pending: false })
     };
     let ours = ["plain", "egress", "internal", "policy"];
     let swarm = Swarm {
