@@ -4,11 +4,12 @@ use std::{
     collections::BTreeSet,
     fs,
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     time::Duration,
 };
 
-use overlay_lab::{Container, Host, output_within, run};
+use aya::programs::links::{FdLink, PinnedLink};
+use overlay_lab::{Container, Host, output_within};
 use overlay_tests::support::{assert_connected, container, endpoint, links, pair, programs, v4};
 use serde_json::Value;
 
@@ -32,13 +33,10 @@ pub(crate) fn assert_none_lost(ping: Child, what: &str) {
 }
 
 /// The IDs of the BPF links that attach the programs. Empty where tc filters are used (before Linux 6.6).
-fn link_ids(host: &Host) -> BTreeSet<u64> {
+fn link_ids(host: &Host) -> BTreeSet<u32> {
     let pins = fs::read_dir(host.pin_dir.join("links")).expect("pins");
     let id = |pin: PathBuf| {
-        let text =
-            run(Command::new("bpftool").args(["-j", "link", "show", "pinned"]).arg(pin)).expect("bpftool");
-        let link: Value = serde_json::from_str(&text).expect("JSON");
-        link["id"].as_u64().expect("a number")
+        FdLink::from(PinnedLink::from_pin(pin).expect("a link")).info().expect("its information").id()
     };
     let pins = pins.map(|pin| pin.expect("an entry").path());
     pins.filter(|pin| !pin.is_symlink()).map(id).collect()

@@ -143,14 +143,14 @@ fn join_script(lab: &Lab) -> Result<String> {
         "mkdir /var; ln -s /run /var/run; hostname arm; ip address add 10.88.0.2/24 dev eth0; ip link set eth0 up\n\
          /tests/overlay --version; uname -m\n\
          /tests/overlay agent --join {token} 2>/tmp/agent.log & agent=$!\n\
-         ip netns add arm\n\
+         /tools/ip netns add arm\n\
          for try in $(seq 120); do\n\
            /tests/overlay endpoint add --network blue --netns /var/run/netns/arm --name arm --ip {ARM} 2>/dev/null && break\n\
            sleep 1\n\
          done\n\
          /tests/overlay explain arm x86 || cat /tmp/agent.log\n\
          echo '{JOINED}'\n\
-         echo \"vm: received $(timeout 120 nsenter --net=/var/run/netns/arm nc -l -p 9000 | wc -c)\"\n\
+         echo \"vm: received $(timeout 120 /tools/nsenter --net=/var/run/netns/arm nc -l -p 9000 | wc -c)\"\n\
          kill $agent; wait\n"
     ))
 }
