@@ -2,7 +2,10 @@
 //! costs 32 of the 512 bytes of stack (`check_max_stack_depth`).
 #![cfg_attr(target_arch = "bpf", no_std, no_main)]
 
+use core::mem::MaybeUninit;
+
 use aya_ebpf::{
+    bindings::{bpf_flow_keys, bpf_sock},
     macros::{classifier, xdp},
     programs::{TcContext, XdpContext},
 };
@@ -95,6 +98,11 @@ fn panic(_info: &core::panic::PanicInfo<'_>) -> ! {
 #[unsafe(link_section = "license")]
 #[unsafe(no_mangle)]
 static LICENSE: [u8; 13] = *b"Dual MIT/GPL\0";
+
+/// Makes BTF define the types that `__sk_buff` points to. Otherwise LLVM declares them in the order of their addresses in its
+/// own memory, and two builds differ.
+#[unsafe(no_mangle)]
+static BTF_TYPES: MaybeUninit<(bpf_sock, bpf_flow_keys)> = MaybeUninit::zeroed();
 
 /// An empty host build, so that `cargo clippy` and the doc tests can check the crate.
 #[cfg(not(target_arch = "bpf"))]

@@ -1,6 +1,9 @@
 //! The eBPF object: its programs and maps, and that tracing costs nothing when disabled.
 
-use std::process::Command;
+use std::{
+    env, fs,
+    process::{self, Command},
+};
 
 use aya::{
     Ebpf,
@@ -114,6 +117,17 @@ fn the_kernel_knows_the_programs_by_name() {
         // Read by `cargo xtask test vm`, too.
         figure("instructions verified", name, verified);
     }
+}
+
+#[test]
+fn btf_has_no_forward_declarations_whose_order_would_vary_between_builds() {
+    let object = env::temp_dir().join(format!("overlay-{}.o", process::id()));
+    fs::write(&object, OBJECT).expect("written");
+    let types = run(Command::new("bpftool").args(["btf", "dump", "file"]).arg(&object));
+    fs::remove_file(object).expect("removed");
+    let types = types.expect("bpftool");
+    assert!(types.contains("] STRUCT '__sk_buff'"), "{types}");
+    assert_eq!(types.lines().filter(|line| line.contains("] FWD ")).collect::<Vec<_>>(), [""; 0]);
 }
 
 /// The program's instructions after the verifier has rewritten them.
