@@ -8,10 +8,14 @@ use core::ffi::c_void;
 use aya_ebpf::{helpers::bpf_loop, maps::lpm_trie::Key};
 use overlay_common::{
     DropReason, Ip16,
+    map::{Event, Port},
     policy::{MAX_LIST_RULES, PeerKey, Rule, RuleKey, Service},
 };
 
-use crate::{helpers, maps, stage::Outcome};
+use crate::{
+    events, helpers, maps,
+    stage::{Outcome, Skb},
+};
 
 /// The rules allow it.
 pub(crate) const ALLOWED: Outcome = -30;
@@ -47,16 +51,33 @@ impl Query {
     pub(crate) const UNPARSED: u8 = 2;
 }
 
-/// Checks that a port may get a copy of the multicast frame that `conntrack::policy::describe` has seen.
+/// Checks that a port may get a copy of the multicast frame that `conntrack::policy::describe` has seen, and reports the
+/// verdict as that of a connection.
 #[inline(always)]
-pub(crate) fn check_copy(ifindex: u32) -> Result<(), DropReason> {
-    let is_allowed = maps::port(ifindex)?.policy.ingress == 0
-        || match maps::context()?.query.copies {
-            Query::EXEMPT => true,
-            Query::JUDGED => matches!(judge(ifindex.into(), 1, 1), ALLOWED | AUDITED),
-            _ => false,
-        };
-    if is_allowed { Ok(()) } else { Err(DropReason::PolicyIngress) }
+pub(crate) fn check_copy(skb: Skb, vni: u32, ifindex: u32) -> Result<(), DropReason> {
+    let port = maps::port(ifindex)?;
+    let (has_rules, is_recorded) = (port.policy.ingress != 0, port.flags & Port::RECORD != 0);
+    if !has_rules && !is_recorded {
+        return Ok(());
+    }
+    let query = &mut maps::context()?.query;
+    query.counter = 0;
+    let verdict = match query.copies {
+        Query::JUDGED => judge(ifindex.into(), 1, 1),
+        Query::EXEMPT => return Ok(()),
+        _ if has_rules => DENIED,
+        _ => return Ok(()),
+    };
+    let flag = match verdict {
+        ALLOWED if !is_recorded => return Ok(()),
+        ALLOWED => 0,
+        AUDITED => Event::AUDITED,
+        _ => Event::DROPPED,
+    };
+    // With the VNI, a busy group has another rate limit than the port's connections.
+    let event = Event::POLICY | Event::INGRESS | DropReason::PolicyIngress as u32 | flag;
+    events::report(skb, event.into(), vni.into(), ifindex.into());
+    if flag == Event::DROPPED { Err(DropReason::PolicyIngress) } else { Ok(()) }
 }
 
 /// Judges `Context::query` by a list of a port. `is_new`: an audited denial has not been counted yet.

@@ -130,7 +130,7 @@ extern "C" fn to_port(index: u64, walk: *mut Walk) -> u64 {
     };
     if fdb.delivery() == Fdb::PEER && fdb.to() != walk.ifindex {
         let ctx = TcContext::new(walk.skb);
-        if let Err(reason) = policy::check_copy(fdb.to()) {
+        if let Err(reason) = policy::check_copy(walk.skb, walk.vni, fdb.to()) {
             maps::count_drop(walk.vni, reason);
         } else if deliver::copy(&Packet::new(&ctx), fdb) {
             maps::count(if walk.ifindex == 0 { Counter::FromUnderlay } else { Counter::ToLocal });

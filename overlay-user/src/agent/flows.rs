@@ -137,6 +137,10 @@ impl Flows {
             // The sender may have forged its address.
             ends[0] = names.endpoint_behind(ifindex);
         }
+        if event.has(Event::INGRESS) && ends[1].is_none() {
+            // A group's address names no endpoint.
+            ends[1] = names.endpoint_behind(ifindex);
+        }
         let sockets =
             packet.ips.zip(packet.ports).map(|(ips, ports)| [0, 1].map(|end| (ips[end], ports[end]).into()));
         let vip = match (bound(&ends[0]), packet.protocol, sockets) {

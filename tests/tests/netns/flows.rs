@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{BufRead as _, BufReader},
-    net::{IpAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket},
     process::Stdio,
     sync::mpsc,
     thread,
@@ -12,7 +12,7 @@ use std::{
 
 use overlay_lab::{Host, Lab, Service, figure, run, scaled};
 use overlay_tests::{
-    raw::udp4,
+    raw::{BROADCAST, udp4},
     support::{BLUE, Drops, addresses, container, hosts, mac, start, v4, wait_for},
 };
 use serde_json::{Value, json};
@@ -133,6 +133,34 @@ fn a_suggested_policy_allows_the_recorded_traffic_and_no_other() {
     connect(&lab, "app", (v4(VIP).into(), 1), true);
     connect(&lab, "proxy", (v4(1).into(), DB_PORT), false);
     assert_eq!(lab.hosts[0].status().expect("status")["audit"]["repaired"], 0);
+}
+
+#[test]
+fn each_copy_of_a_broadcast_is_a_flow_that_a_suggested_policy_allows() {
+    let mut lab = hosts("flowcopies", 2);
+    lab.cluster.networks[0].multicast = true;
+    for (number, name, host) in [(1, "db", 0), (2, "app", 0), (3, "proxy", 1)] {
+        lab.declare_container(host, BLUE, name, &addresses(number)).expect("declared");
+    }
+    start(&mut lab);
+    let broadcast = |lab: &Lab, port| {
+        let frame = udp4((mac(3), BROADCAST), v4(3), Ipv4Addr::BROADCAST, port);
+        container(lab, "proxy").netns.inject("eth0", &[frame]).expect("sent");
+    };
+    let fields = ["/verdict", "/source/name", "/policy"];
+    lab.hosts[0].query(&["flows", "--record", "1h"]).expect("recording");
+    broadcast(&lab, 6000);
+    for receiver in ["--to db", "--to app"] {
+        assert_eq!(only(&lab.hosts[0], receiver, &fields), json!(["allowed", "proxy", null]));
+    }
+
+    lab.cluster.policies = run(lab.hosts[0].overlay().args(["policy", "suggest"])).expect("a suggestion");
+    lab.write_cluster().expect("written");
+    wait_for("the policies", TIMEOUT, || lab.hosts[0].query(&["policy", "show", "db"]).is_ok());
+    broadcast(&lab, 6000);
+    broadcast(&lab, 6001);
+    assert_eq!(only(&lab.hosts[0], "--to db --port 6001", &fields), json!(["dropped", "proxy", "db"]));
+    assert_eq!(only(&lab.hosts[0], "--to db --port 6000", &["/verdict", "/count"]), json!(["allowed", 2]));
 }
 
 #[test]
