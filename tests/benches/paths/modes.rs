@@ -112,6 +112,9 @@ pub(crate) trait Mode {
 
 /// Sets a mode up.
 pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mode>> {
+    let Some(name) = ALL.into_iter().find(|known| *known == name) else {
+        bail!("unknown mode {name}; use one of {}", ALL.join(", "));
+    };
     let mode: Box<dyn Mode> = match name {
         "hosts" => Box::new(hosts::Hosts::start()?),
         "redirect" => Box::new(redirect::start()?),
@@ -122,22 +125,11 @@ pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mo
         "flannel" => Box::new(flannel::start()?),
         "cilium" => Box::new(cilium::start()?),
         "routed" => Box::new(routed::Routed::start()?),
-        "ours" => Box::new(ours::Ours::start("ours")?),
-        "service" => Box::new(ours::Ours::start("service")?),
-        "joined" => Box::new(ours::Ours::start("joined")?),
         "docker0" => Box::new(docker0::Docker0::start()?),
         "egress" => Box::new(egress::Egress::start()?),
-        "direct" => Box::new(ours::Ours::start("direct")?),
-        "xdp" => Box::new(ours::Ours::start("xdp")?),
-        "hosts-xdp" => Box::new(ours::Ours::start("hosts-xdp")?),
-        "netkit" => Box::new(ours::Ours::start("netkit")?),
-        "policy" => Box::new(ours::Ours::start("policy")?),
-        "policy-10k" => Box::new(ours::Ours::start("policy-10k")?),
-        "recorded" => Box::new(ours::Ours::start("recorded")?),
-        "secret" => Box::new(ours::Ours::start("secret")?),
         "wireguard" => Box::new(encrypted::wireguard()?),
         "esp" => Box::new(encrypted::esp()?),
-        _ => bail!("unknown mode {name}; use one of {}", ALL.join(", ")),
+        _ => Box::new(ours::Ours::start(name)?),
     };
     verify::check_path(&*mode).with_context(|| format!("mode {name} failed its path check"))?;
     Ok(mode)
