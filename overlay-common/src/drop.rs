@@ -76,6 +76,7 @@ drop_reasons! {
     DirectProbe = 40, "direct_probe", "a probe for direct routing for a network that this node no longer routes directly, or not from the MAC address of its source's node";
     PolicyIngress = 41, "policy_ingress", "a packet that the policies of the receiving endpoint deny";
     PolicyEgress = 42, "policy_egress", "a packet that the policies of the sending endpoint deny";
+    UnknownReset = 43, "unknown_reset", "a TCP RST of an unknown connection while the agent replaces the connection table";
 }
 
 impl DropReason {

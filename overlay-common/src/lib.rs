@@ -49,4 +49,4 @@ pub use crate::{
 };
 
 /// The version of the ABI between the kernel programs and the agent.
-pub const ABI_VERSION: u32 = if cfg!(feature = "abi-next") { 17 } else { 16 };
+pub const ABI_VERSION: u32 = if cfg!(feature = "abi-next") { 18 } else { 17 };

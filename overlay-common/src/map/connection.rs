@@ -189,7 +189,8 @@ map_type! {
     pub struct ConntrackConfig {
         /// The idle timeouts.
         pub timeouts: Timeouts,
-        /// Incremented when a backend stops serving or a policy changes, so that flows are checked again.
+        /// Incremented when a backend stops serving or a policy changes, so that flows are checked again. The highest
+        /// bit is `INCOMPLETE`.
         pub generation: u32,
         /// Maximum number of established connections.
         pub max: u32,
@@ -214,6 +215,9 @@ map_type! {
 }
 
 impl ConntrackConfig {
+    /// Set in `generation` until the table has all connections of the one that it replaces.
+    pub const INCOMPLETE: u32 = 1 << 31;
+
     /// The number of established connections of a class.
     #[inline(always)]
     pub const fn used(&self, usage: &ConntrackUsage, class: usize) -> u64 {

@@ -46,7 +46,15 @@ extern "C" fn find(is_rechecked: u64) -> Outcome {
         if tracking.headers.is_later_fragment() {
             return Ok(tracking.follow_fragment());
         }
-        let outcome = tracking.follow_connection(maps::conntrack_config()?, is_rechecked != 0)?;
+        let config = maps::conntrack_config()?;
+        let outcome = tracking.follow_connection(config, is_rechecked != 0)?;
+        // It may answer a reply that was not translated because its connection is not copied yet.
+        if outcome == UNKNOWN
+            && tracking.headers.flags & tcp::RST != 0
+            && config.generation & ConntrackConfig::INCOMPLETE != 0
+        {
+            return Err(DropReason::UnknownReset);
+        }
         tracking.record_fragment(!matches!(outcome, UNKNOWN | RECHECK));
         Ok(if outcome == UNKNOWN && tracking.headers.is_error() { UNRELATED } else { outcome })
     })

@@ -4,7 +4,7 @@ use etherparse::IpNumber;
 use overlay_common::{
     Counter, DropReason, Ip16,
     conntrack::{Seconds, Timeouts},
-    map::{Connection, Fdb, Serving, ServingKey, VipKey},
+    map::{Connection, ConntrackConfig, Fdb, Serving, ServingKey, VipKey},
     mark,
 };
 use overlay_tests::{
@@ -89,6 +89,19 @@ fn a_syn_flood_over_all_ports_evicts_no_connection() {
     assert!(kernel.services.lru.keys().count() < 10_000, "the control: half-open connections were evicted");
     connect(&kernel, 20_000);
     assert_eq!(kernel.services.established(), [2, 0]);
+}
+
+#[test]
+fn an_incomplete_table_drops_only_the_resets_of_unknown_connections() {
+    let mut kernel = kernel(&[REMOTE]);
+    let reset = tcp(&OWN, &REMOTE, (2, 80), "R");
+    kernel.services.configure(|config| config.generation |= ConntrackConfig::INCOMPLETE);
+    connect(&kernel, 1);
+    kernel.refuses(&reset, DropReason::UnknownReset);
+    sent(&kernel, &tcp(&OWN, &REMOTE, (3, 80), "S"));
+    sent(&kernel, &tcp(&OWN, &SERVICE, (1, 80), "R"));
+    kernel.services.configure(|config| config.generation &= !ConntrackConfig::INCOMPLETE);
+    sent(&kernel, &reset);
 }
 
 #[test]

@@ -218,6 +218,7 @@ impl Bpf {
         stage::ensure_loaded(&self.pins, self.stage, &self.options, hook.program)?;
         let first = if let Stage::All { complete: whole, untouched: true } = self.stage {
             self.maps.copy_counters(&self.pins.maps(Set::Current))?;
+            self.maps.connections.set_complete(self.migration.is_none())?;
             self.copy_state()?;
             self.stage = Stage::All { complete: whole, untouched: false };
             failpoint("filled");
@@ -352,6 +353,7 @@ impl Datapath for Bpf {
             return Err(DatapathError::NotSwapped { program: hook.program.name(), ifindex: hook.ifindex });
         }
         self.copy_state()?;
+        self.maps.connections.set_complete(true)?;
         // Detach hooks that are no longer desired. Their tables are removed with the old set.
         for hook in hooks::installed(&self.pins)?.into_keys().filter(|hook| !desired.hooks.contains(hook)) {
             hooks::detach(&self.pins, hook)?;

@@ -1,6 +1,12 @@
 //! A full table, a full quota of external clients, and a change of size.
 
-use std::{io::ErrorKind, net::SocketAddr, time::Duration};
+use std::{
+    io::ErrorKind,
+    net::SocketAddr,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
 
 use overlay_lab::{Host, scaled};
 use overlay_tests::{
@@ -70,25 +76,48 @@ pub(super) fn status_recovers(site: &mut Site) {
     wait_healthy(&site.lab, Duration::from_secs(30));
 }
 
+/// Runs `work` while connections open, and are closed by their servers a moment later. So some open after the first copy of
+/// a table, and get a reply before the second.
+fn churn(listeners: &mut Listeners, paths: &[(Client, SocketAddr)], work: impl FnOnce() + Send) {
+    const LIFETIME: Duration = Duration::from_millis(3);
+    let (opened, to_close) = mpsc::sync_channel::<(Instant, SocketAddr, Connection)>(32);
+    thread::scope(move |scope| {
+        scope.spawn(|| {
+            for (since, to, connection) in to_close {
+                thread::sleep(LIFETIME.saturating_sub(since.elapsed()));
+                connection.close(End::Server).unwrap_or_else(|error| panic!("closing {to}: {error}"));
+            }
+        });
+        let work = scope.spawn(work);
+        for (client, to) in paths.iter().cycle().take_while(|_| !work.is_finished()) {
+            let connection =
+                listeners.open(client, *to).unwrap_or_else(|error| panic!("opening {to}: {error}"));
+            opened.send((Instant::now(), *to, connection)).expect("the others were closed");
+        }
+        drop(opened);
+    });
+}
+
 pub(super) fn resizing_keeps_connections(site: &mut Site) {
     site.set_backends(&["c"]);
     wait_until_empty(site);
     let mut listeners = Listeners::new(&site.lab, PORT);
     let paths = [site.internal_paths(PORT), site.external_paths(PORT)].concat();
-    let mut connections = open(&mut listeners, &paths, 200);
+    let mut connections = open(&mut listeners, &paths, 100);
     // Without its entry, a connection would go to another backend.
     site.set_backends(&["b", "d"]);
     for max in [2 * MAX, MAX] {
         let before = usage(&site.lab.hosts[0]);
         site.configure(max, MAX_EXTERNAL);
         let host = &mut site.lab.hosts[0];
-        host.stop_agent().and_then(|()| host.start_agent()).expect("restarted");
+        churn(&mut listeners, &paths, || {
+            host.stop_agent().and_then(|()| host.start_agent()).expect("restarted");
+        });
         wait_healthy(&site.lab, TIMEOUT);
-        let after = usage(&site.lab.hosts[0]);
-        assert_eq!(
-            (after.max, after.established, after.external),
-            (max, before.established, before.external)
-        );
+        wait_for("the same connections are counted", TIMEOUT, || {
+            let after = usage(&site.lab.hosts[0]);
+            (after.max, after.established, after.external) == (max, before.established, before.external)
+        });
         assert_alive(&mut connections, &format!("with max = {max}"));
         if max > MAX {
             close(open(&mut listeners, &site.internal_paths(PORT), MAX + 100));

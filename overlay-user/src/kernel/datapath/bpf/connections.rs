@@ -172,7 +172,18 @@ impl ConnectionTable {
 
     /// Makes each flow other than TCP check at its next packet that its backend still serves.
     pub(super) fn recheck(&self) -> Result<(), DatapathError> {
-        self.maps().update_config(|config| config.generation = config.generation.wrapping_add(1).max(1))
+        self.maps().update_config(|config| {
+            let count = (config.generation.wrapping_add(1) & !ConntrackConfig::INCOMPLETE).max(1);
+            config.generation = config.generation & ConntrackConfig::INCOMPLETE | count;
+        })
+    }
+
+    /// While connections are missing from the table, the programs drop the RSTs that would end them.
+    pub(super) fn set_complete(&self, is_complete: bool) -> Result<(), DatapathError> {
+        let flag = if is_complete { 0 } else { ConntrackConfig::INCOMPLETE };
+        self.maps().update_config(|config| {
+            config.generation = config.generation & !ConntrackConfig::INCOMPLETE | flag;
+        })
     }
 
     /// Whether a port has had entries.
