@@ -304,3 +304,18 @@ fn the_fast_path_and_the_slow_path_agree() {
     }
     assert!(counts.iter().all(|count| *count > 500), "denied and allowed: {counts:?}");
 }
+
+#[test]
+fn a_recording_leaves_half_of_the_table_to_other_connections() {
+    let rules = [allow(protocol::TCP, 80)];
+    for (ingress, assured) in [(None, 2), (Some(&rules[..]), 4)] {
+        let mut guarded = Guarded::new(ingress, None);
+        guarded.kernel.services.configure(|config| config.max = 4);
+        for client_port in CLIENT_PORT..CLIENT_PORT + 5 {
+            let flow = Flow { from: (REMOTE, client_port), ..Flow::new(Family::V4, REMOTE, OWN, 80) };
+            let handshake = [flow.tcp(SYN), flow.back().tcp(SYN | ACK), flow.tcp(ACK)];
+            assert!(handshake.iter().all(|segment| guarded.passes(segment)));
+        }
+        assert_eq!(guarded.entries(), [assured, 5 - assured]);
+    }
+}

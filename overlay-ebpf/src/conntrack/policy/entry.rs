@@ -122,8 +122,12 @@ impl Tracking {
             this.demote();
         } else if this.is_assured
             || !is_established
-            || maps::reached_limit(maps::conntrack_config()?, &this.entry, segment.protocol != protocol::TCP)
-                .is_some()
+            || maps::reached_limit(
+                maps::conntrack_config()?,
+                &this.entry,
+                segment.protocol != protocol::TCP || is_only_recorded(this.key.ifindex),
+            )
+            .is_some()
             || this.assure() != Added::Yes
         {
             stored.update(this.entry.id, before, this.entry.progress, is_outdated.then_some(self.generation));
@@ -162,6 +166,12 @@ impl Tracking {
         }
         if this.store() { Ok(()) } else { Err(DropReason::KernelRefused) }
     }
+}
+
+/// Whether a port has no rules, so that its entries must not take the room of connections that need one.
+#[inline(always)]
+fn is_only_recorded(ifindex: u32) -> bool {
+    maps::port(ifindex).is_ok_and(|port| port.policy.ingress | port.policy.egress == 0)
 }
 
 /// Whether an address is outside the overlay, so that its connections count against the external clients' quota.
