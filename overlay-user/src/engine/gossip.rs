@@ -98,7 +98,7 @@ impl Launcher for GossipLauncher {
         };
         let gossip = Gossip::join(options).await?;
         let events = Box::new(GossipSource::new(gossip.clone()));
-        Ok((Arc::new(GossipEngine { gossip, queries, serial: Mutex::new(0) }), events))
+        Ok((Arc::new(GossipEngine { gossip, queries, port: section.port, serial: Mutex::new(0) }), events))
     }
 
     async fn snapshot(&self, paths: &Paths, config: &Config) -> anyhow::Result<Event> {
@@ -122,6 +122,8 @@ impl Events for GossipSource {
 struct GossipEngine {
     gossip: Gossip,
     queries: Queries,
+    /// The gossip port, which is the same on all nodes.
+    port: u16,
     /// The serial number of the last change that `changes` returned.
     serial: Mutex<u64>,
 }
@@ -189,8 +191,10 @@ impl Engine for GossipEngine {
         if !peer.record.answers_queries {
             return Err(ApiError::conflict(format!("node {name} is too old to be asked; upgrade it")));
         }
-        let silent =
-            || ApiError::unavailable(format!("the agent of node {name} does not respond; check it there"));
+        let silent = || {
+            let remedy = format!("start it, or open UDP port {} between the hosts", self.port);
+            ApiError::unavailable(format!("the agent of node {name} does not respond; {remedy}"))
+        };
         let address = peer.address.filter(|_| peer.alive.is_visible()).ok_or_else(silent)?;
         self.queries.ask(address, request).await.ok_or_else(silent)
     }

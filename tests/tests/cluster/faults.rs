@@ -49,10 +49,11 @@ const OF_OBJECTS: [Fault; 7] = [
 ];
 
 #[rustfmt::skip]
-const OF_HOSTS: [Fault; 5] = [
+const OF_HOSTS: [Fault; 6] = [
     fault("node_dead", "h2", ["h1: ip route add unreachable 10.88.0.2", TO_DB, "h1: ip route del 10.88.0.2"]),
     fault("way_blocked", "UDP port 4789", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;udp dport 4789 drop;};}'", TO_DB, "underlay: nft delete table bridge t"]),
     fault("way_blocked", "UDP port 4789", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.2 udp dport 4789 drop;};}'", TO_DB, "underlay: nft delete table bridge t"]),
+    fault("unknown_vtep", "from 10.88.0.22, which is not a VTEP of the cluster; remove the NAT", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.2 udp dport 4789 ip saddr set 10.88.0.22;};}'", TO_DB, "underlay: nft delete table bridge t"]),
     fault("not_forwarding", "ip_forward", ["h1: overlay network update blue --egress; h2: ip addr add 192.0.2.2/32 dev lo; h1: ip route add 192.0.2.2 via 10.88.0.2; h1: sysctl -w net.ipv4.ip_forward=0", "web 192.0.2.2", "h1: sysctl -w net.ipv4.ip_forward=1"]),
     fault("filtered", "drops egress traffic", ["h1: nft 'add table inet t { chain c { type filter hook forward priority 0;drop;};}'", "web 192.0.2.2", "h1: nft delete table inet t"]),
 ];
@@ -145,8 +146,15 @@ fn check_names_the_faults_of_another_node_and_its_bundle_holds_no_key() {
     expect(&fleet, Some("vtep_mtu"));
     apply(&fleet, "h2: ip route del 10.88.0.1");
     expect(&fleet, None);
+    apply(
+        &fleet,
+        "underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;udp dport 7950 drop;};}'",
+    );
+    expect(&fleet, Some("open UDP port 7950"));
+    apply(&fleet, "underlay: nft delete table bridge t");
+    expect(&fleet, None);
     fleet.lab.hosts[1].kill_agent().expect("killed");
-    expect(&fleet, Some("node h2"));
+    expect(&fleet, Some("does not respond; start it"));
     fleet.lab.hosts[1].start_agent().expect("started");
     expect(&fleet, None);
 

@@ -159,7 +159,7 @@ impl UnderlayManager {
             (
                 ": containers there are unreachable".to_owned(),
                 format!(
-                    "open UDP port {port} between the hosts, in both directions; the path must have no NAT"
+                    "open UDP port {port} between the hosts, in both directions; the path must have no NAT, and all nodes the same vxlan.port"
                 ),
             )
         } else {

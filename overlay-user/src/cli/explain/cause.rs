@@ -276,7 +276,7 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Cause {
     problem.unwrap_or_else(|| {
         if evidence.unasked.contains(&server.node) {
             let message = format!("the probe left node {node}, and node {} cannot be asked what became of it", server.node);
-            return Cause::new("node_not_asked", message, format!("run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}"));
+            return Cause::new("node_not_asked", message, format!("start the agent there if it is stopped, and run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}"));
         }
         let message = format!("the probe left node {node}, and did not arrive at node {}", server.node);
         Cause::new("lost_on_underlay", message, "check the firewalls between the two hosts, and run `overlay check`")
@@ -310,7 +310,12 @@ fn of_drop(path: &Path, flow: &Flow) -> Cause {
         ),
         "not_routed" if !path.network.egress && path.servers.is_empty() => return no_route(path),
         "table_full" => (general, ProblemCode::TableFull.remedy().to_owned()),
-        "unknown_vtep" => (general, ProblemCode::VtepMismatch.remedy().to_owned()),
+        "unknown_vtep" => (
+            flow.vtep.map_or(general, |source| {
+                format!("node {node} drops VXLAN from {source}, which is not a VTEP of the cluster")
+            }),
+            "remove the NAT between the hosts, or make that address the VTEP of its node".to_owned(),
+        ),
         "no_route" => (general, ProblemCode::VtepUnroutable.remedy().to_owned()),
         _ => (general, format!("run `overlay status` on node {node}")),
     };
