@@ -80,7 +80,10 @@ fn overlay_command(release: bool, more: &[&str]) -> Command {
 /// Builds the static release binary for an architecture; returns its path.
 pub(crate) fn release_for(arch: Arch) -> Result<PathBuf> {
     if arch == Arch::HOST {
-        return static_binary(true);
+        // Other commands replace the static binary, also with a debug build, while a release is being packed.
+        let binary = project::target_dir().join("static").join(arch.triple()).join("overlay");
+        copy(&static_binary(true)?, &binary)?;
+        return Ok(binary);
     }
     let status = arch.cross_cargo(&["build", "--package", "overlay-user", "--release"]).status();
     if !status.context("cannot start cargo")?.success() {
