@@ -136,7 +136,7 @@ problem_codes! {
         "the path MTU to a node is smaller than the packets that endpoints send",
         "raise the MTU of the route, or lower the mtu of the network";
     PathBlocked, "way_blocked", Degraded,
-        "a node does not reply to probes over VXLAN, because of a firewall or NAT",
+        "a node does not reply to probes over VXLAN, because of a firewall, NAT or another vxlan.port",
         "open the VXLAN port (UDP 4789 by default) between the hosts, and remove any NAT between them";
     InputBlocked, "input_blocked", Degraded,
         "the host's firewall drops the VXLAN packets for the anchor: ping works, but UDP GSO packets and traffic to containers that forward are lost",

@@ -85,6 +85,7 @@ impl Launcher for GossipLauncher {
         let options = Options {
             node: config.node.name.clone(),
             vteps: vteps.iter().collect(),
+            vxlan_port: config.vxlan.port,
             address: SocketAddr::new(section.address.unwrap_or_else(|| vteps.first()), section.port),
             keys: node.status.keys,
             seeds: section.seeds.clone(),
@@ -266,6 +267,7 @@ fn member(peer: Peer) -> Option<Member> {
         },
         is_forwarded_to: peer.alive.is_visible(),
         replies_to_probes: peer.record.answers_probes,
+        vxlan_port: peer.record.vxlan_port,
         name: peer.name,
         version: peer.record.version,
         address: peer.address,

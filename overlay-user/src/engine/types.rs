@@ -35,6 +35,8 @@ pub(crate) struct NodeStatus {
 pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) vteps: Vteps,
+    /// Its VXLAN port, if its version announces it.
+    pub(crate) vxlan_port: Option<u16>,
     /// The node's state, unless its agent is up.
     pub(crate) outage: Option<NodeState>,
     /// Whether traffic is forwarded to its endpoints. That continues while only its agent is down.

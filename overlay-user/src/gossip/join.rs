@@ -159,6 +159,7 @@ fn machine(
     let gone = former.into_iter().chain(saved_gone).filter(|gone| gone.node != options.node);
     let node = NodeRecord {
         keys: options.ring.iter().flat_map(SharedRing::list).map(|key| key.id.to_string()).collect(),
+        vxlan_port: Some(options.vxlan_port),
         answers_probes: true,
         enforces_policy: true,
         answers_queries: true,

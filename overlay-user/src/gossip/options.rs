@@ -23,6 +23,8 @@ pub struct Options {
     pub node: String,
     /// The node's underlay addresses.
     pub vteps: Vec<IpAddr>,
+    /// The node's VXLAN port.
+    pub vxlan_port: u16,
     /// The gossip address.
     pub address: SocketAddr,
     /// The node's public keys for encrypted networks.

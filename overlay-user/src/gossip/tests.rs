@@ -40,6 +40,7 @@ impl World {
             state_dir: self.dir.path().join(&name),
             node: name,
             vteps: vec![address(number).ip()],
+            vxlan_port: 4789,
             address: address(number),
             seeds: vec![address(1)],
             transport: Arc::new(self.transport.clone()),

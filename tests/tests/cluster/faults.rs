@@ -1,14 +1,16 @@
 //! Injects faults, expects `overlay explain` or `overlay check` to name each, and follows the remedy.
 
-use std::{fs, net::TcpListener};
+use std::{fs, net::TcpListener, process::Command};
 
+use anyhow::Result;
 use overlay_lab::{Host, figure, run};
 use overlay_tests::{fleet::Fleet, fleet::until, support::container};
 use serde_json::Value;
 
 use crate::site::{ROUTED, TIMEOUT, fleet, wait_healthy};
 
-/// A step is `PLACE: COMMAND`, where the place is a host or a container. Steps are separated by `; `.
+/// A step is `PLACE: COMMAND`, where the place is a host or a container. Steps are separated by `; `. A host also has the
+/// commands `kill-agent`, `start-agent [CONFIG_LINE...]` and `detach PROGRAM`.
 struct Fault {
     inject: &'static str,
     /// The arguments of `overlay explain`.
@@ -58,6 +60,17 @@ const OF_HOSTS: [Fault; 6] = [
     fault("filtered", "drops egress traffic", ["h1: nft 'add table inet t { chain c { type filter hook forward priority 0;drop;};}'", "web 192.0.2.2", "h1: nft delete table inet t"]),
 ];
 
+#[rustfmt::skip]
+const OF_AGENTS: [Fault; 2] = [
+    fault("way_blocked", "node h2 uses VXLAN port 8472, and this node 4789", ["h2: kill-agent; h2: start-agent [vxlan] port=8472", TO_DB, "h2: kill-agent; h2: start-agent"]),
+    fault("way_blocked", "its programs may be detached; start the agent", ["h2: kill-agent; h2: detach from_underlay", TO_DB, "h2: start-agent"]),
+];
+
+#[rustfmt::skip]
+const OF_NICS: [Fault; 1] = [
+    fault("checksum_offload", "ethtool -K eth0 tx off", ["h1: ethtool -K eth0 tx off; underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.1 udp dport 4789 @th,312,8 17 @th,448,16 set 0xdead;ip saddr 10.88.0.1 udp dport 4789 @th,312,8 6 @th,528,16 set 0xdead;};}'", TO_DB, "underlay: nft delete table bridge t"]),
+];
+
 /// `web` on the first host, and `db`, which listens on 5432, on the second.
 fn lab(name: &str) -> (Fleet, TcpListener) {
     let fleet = fleet(name, ROUTED, &[(0, "web"), (1, "db")]);
@@ -65,7 +78,25 @@ fn lab(name: &str) -> (Fleet, TcpListener) {
     (fleet, listener.expect("entered").expect("bound"))
 }
 
-fn apply(fleet: &Fleet, steps: &str) {
+/// Starts an agent with these additional lines of configuration.
+fn start_agent(host: &mut Host, lines: &[&str]) -> Result<()> {
+    host.write_gossip_config()?;
+    fs::write(host.config(), fs::read_to_string(host.config())? + &lines.join("\n"))?;
+    host.start_agent()
+}
+
+/// Detaches a program from all devices.
+fn detach(host: &Host, program: &str) -> Result<()> {
+    for link in fs::read_dir(host.pin_dir.join("links"))? {
+        let link = link?;
+        if link.file_name().to_string_lossy().starts_with(program) {
+            run(Command::new("bpftool").args(["link", "detach", "pinned"]).arg(link.path()))?;
+        }
+    }
+    Ok(())
+}
+
+fn apply(fleet: &mut Fleet, steps: &str) {
     for (place, line) in steps.split("; ").filter_map(|step| step.split_once(": ")) {
         let is_quoted = [false, true].into_iter().cycle();
         let parts = line.split('\'').zip(is_quoted);
@@ -74,11 +105,14 @@ fn apply(fleet: &Fleet, steps: &str) {
                 |(part, is_quoted)| if is_quoted { vec![part] } else { part.split_whitespace().collect() },
             )
             .collect();
-        let done = match (fleet.lab.hosts.iter().find(|host| host.name == place), words[0]) {
-            (Some(host), "overlay") => run(host.overlay().args(&words[1..])),
-            (Some(host), _) => host.netns.run(&words),
-            (None, _) if place == "underlay" => fleet.lab.underlay.netns.run(&words),
-            (None, _) => container(&fleet.lab, place).netns.run(&words),
+        let done = match (fleet.lab.hosts.iter_mut().find(|host| host.name == place), words[0]) {
+            (Some(host), "overlay") => run(host.overlay().args(&words[1..])).map(drop),
+            (Some(host), "kill-agent") => host.kill_agent(),
+            (Some(host), "start-agent") => start_agent(host, &words[1..]),
+            (Some(host), "detach") => detach(host, words[1]),
+            (Some(host), _) => host.netns.run(&words).map(drop),
+            (None, _) if place == "underlay" => fleet.lab.underlay.netns.run(&words).map(drop),
+            (None, _) => container(&fleet.lab, place).netns.run(&words).map(drop),
         };
         done.expect(line);
     }
@@ -92,9 +126,9 @@ fn report(host: &Host, line: &str) -> (bool, Value) {
 }
 
 fn inject_and_cure(name: &str, faults: &[Fault]) {
-    let (fleet, _listener) = lab(name);
+    let (mut fleet, _listener) = lab(name);
     // A change needs a moment to reach the other node.
-    let expect = |probe: &str, code: &str, words: &str| {
+    let expect = |fleet: &Fleet, probe: &str, code: &str, words: &str| {
         until(&format!("{probe} is explained by {code}"), TIMEOUT, || {
             let (is_success, cause) = report(&fleet.lab.hosts[0], &format!("explain {probe}"));
             let text = ["message", "remedy"].map(|key| cause[key].as_str().unwrap_or_default()).join("; ");
@@ -102,12 +136,12 @@ fn inject_and_cure(name: &str, faults: &[Fault]) {
             cause["code"] == code && text.contains(words) && is_success == (code == "reached")
         });
     };
-    expect(TO_DB, "reached", "web reaches db");
+    expect(&fleet, TO_DB, "reached", "web reaches db");
     for fault in faults {
-        apply(&fleet, fault.inject);
-        expect(fault.probe, fault.code, fault.words);
-        apply(&fleet, fault.cure);
-        expect(fault.probe, "reached", "");
+        apply(&mut fleet, fault.inject);
+        expect(&fleet, fault.probe, fault.code, fault.words);
+        apply(&mut fleet, fault.cure);
+        expect(&fleet, fault.probe, "reached", "");
     }
     figure("explain", &format!("{name}: faults named and cured"), faults.len());
 }
@@ -128,6 +162,16 @@ fn explain_names_faults_of_hosts_and_the_underlay() {
 }
 
 #[test]
+fn explain_names_faults_of_another_agent() {
+    inject_and_cure("agents", &OF_AGENTS);
+}
+
+#[test]
+fn explain_names_a_nic_that_corrupts_checksums() {
+    inject_and_cure("nics", &OF_NICS);
+}
+
+#[test]
 fn check_names_the_faults_of_another_node_and_its_bundle_holds_no_key() {
     let (mut fleet, _listener) = lab("check");
     let expect = |fleet: &Fleet, words: Option<&str>| {
@@ -142,16 +186,16 @@ fn check_names_the_faults_of_another_node_and_its_bundle_holds_no_key() {
     };
     wait_healthy(&fleet);
     expect(&fleet, None);
-    apply(&fleet, "h2: ip route add 10.88.0.1 dev eth0 mtu 1300");
+    apply(&mut fleet, "h2: ip route add 10.88.0.1 dev eth0 mtu 1300");
     expect(&fleet, Some("vtep_mtu"));
-    apply(&fleet, "h2: ip route del 10.88.0.1");
+    apply(&mut fleet, "h2: ip route del 10.88.0.1");
     expect(&fleet, None);
     apply(
-        &fleet,
+        &mut fleet,
         "underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;udp dport 7950 drop;};}'",
     );
     expect(&fleet, Some("open UDP port 7950"));
-    apply(&fleet, "underlay: nft delete table bridge t");
+    apply(&mut fleet, "underlay: nft delete table bridge t");
     expect(&fleet, None);
     fleet.lab.hosts[1].kill_agent().expect("killed");
     expect(&fleet, Some("does not respond; start it"));

@@ -102,6 +102,7 @@ async fn run_nodes(
         let options = Options {
             node: format!("n{number}"),
             vteps: vec![vtep(number)],
+            vxlan_port: 4789,
             address: SocketAddr::new(vtep(number), PORT),
             seeds: token.seeds().to_vec(),
             state_dir: dir.join(number.to_string()),

@@ -80,6 +80,7 @@ fn joined_hosts_encrypt_and_rotate_their_keys() {
     wait_healthy(&lab, CONVERGE_TIMEOUT);
     key_rotation_loses_no_packets(&lab);
     a_revoked_host_is_cut_off(&lab);
+    a_blocked_port_is_explained(&lab);
     changed_ports_are_followed(&mut lab);
     assert!(tap.stop().expect("found").values().all(|count| *count == 0));
     churn::no_plaintext_on_the_underlay(&mut lab);
@@ -145,6 +146,16 @@ fn a_revoked_host_is_cut_off(lab: &Lab) {
         run(lab.hosts[2].overlay().args(["key", "restore", "h3"])).expect_err("a node cannot restore itself");
     assert!(format!("{own:#}").contains("on another node"), "{own:#}");
     run(lab.hosts[1].overlay().args(["key", "restore", "h3"])).expect("restored");
+    wait_together(lab);
+}
+
+/// The session is still valid, so `status` has no problem yet.
+fn a_blocked_port_is_explained(lab: &Lab) {
+    let nft = |rules| lab.hosts[1].netns.run(&["nft", rules]).expect("applied");
+    nft("add table ip t { chain c { type filter hook input priority 0; udp dport 51789-51790 drop; }; }");
+    let explained = run(lab.hosts[0].overlay().args(["explain", "c", "d"])).expect_err("no reply");
+    assert!(format!("{explained:#}").contains("51789"), "{explained:#}");
+    nft("delete table ip t");
     wait_together(lab);
 }
 

@@ -152,20 +152,40 @@ impl UnderlayManager {
         nodes: &[(IpAddr, &str)],
         engine: &dyn Engine,
     ) -> Problem {
+        let port = self.vxlan.port;
+        let mut members = engine.members().await.unwrap_or_default();
+        members.retain(|member| nodes.iter().any(|(_, name)| *name == member.name));
+        let other_port = |member: &Member| {
+            let other = member.vxlan_port.filter(|other| *other != port)?;
+            Some(format!("node {} uses VXLAN port {other}", member.name))
+        };
+        let mismatches: Vec<_> = members.iter().filter_map(other_port).collect();
         let nodes = list(nodes.iter().map(|(vtep, name)| format!("{vtep} ({name})")));
         let senders = engine.unknown_senders().await;
-        let (detail, fix) = if senders.is_empty() {
-            let port = self.vxlan.port;
+        let is_stopped = !members.is_empty() && members.iter().all(|member| member.outage.is_some());
+        let (detail, fix) = if !mismatches.is_empty() {
+            (
+                format!(": {}, and this node {port}", list(&mismatches)),
+                "set the same vxlan.port on all nodes, and restart the agents whose port changes".to_owned(),
+            )
+        } else if !senders.is_empty() {
+            (
+                format!("; cluster messages come from {}, which belongs to no node, so NAT translates an address on the path", list(&senders)),
+                "connect the hosts without NAT, for example with a WireGuard tunnel, and set node.underlay to that device".to_owned(),
+            )
+        } else if is_stopped {
+            (
+                ", and none from the agent there: its programs may be detached".to_owned(),
+                format!(
+                    "start the agent there, which attaches them; if it is running, open UDP port {port} and the gossip port between the hosts"
+                ),
+            )
+        } else {
             (
                 ": containers there are unreachable".to_owned(),
                 format!(
                     "open UDP port {port} between the hosts, in both directions; the path must have no NAT, and all nodes the same vxlan.port"
                 ),
-            )
-        } else {
-            (
-                format!("; cluster messages come from {}, which belongs to no node, so NAT translates an address on the path", list(&senders)),
-                "connect the hosts without NAT, for example with a WireGuard tunnel, and set node.underlay to that device".to_owned(),
             )
         };
         Problem::new(ProblemCode::PathBlocked, format!("no reply over VXLAN from {nodes}{detail}"))

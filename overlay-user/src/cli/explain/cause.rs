@@ -123,7 +123,7 @@ pub(super) fn of_dead_nodes(to: &str, nodes: &[String]) -> Cause {
     Cause::new(
         "node_dead",
         message,
-        "check that its host is up, and the routes and firewalls between it and this one",
+        "check that its host is up and its agent is running, then the routes and firewalls between the two hosts",
     )
 }
 
@@ -279,7 +279,12 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Cause {
             return Cause::new("node_not_asked", message, format!("start the agent there if it is stopped, and run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}"));
         }
         let message = format!("the probe left node {node}, and did not arrive at node {}", server.node);
-        Cause::new("lost_on_underlay", message, "check the firewalls between the two hosts, and run `overlay check`")
+        let remedy = if path.network.encrypted {
+            "open WireGuard's two UDP ports between the hosts (encryption.port and the next, by default 51789 and 51790), also in their firewalls"
+        } else {
+            "check the firewalls between the two hosts, and run `overlay check`"
+        };
+        Cause::new("lost_on_underlay", message, remedy)
     })
 }
 

@@ -11,6 +11,9 @@ use crate::wireguard::NodeKey;
 pub struct NodeRecord {
     /// Its addresses on the underlay, the preferred one first.
     pub vteps: Vec<IpAddr>,
+    /// The UDP port of its VXLAN packets; `None` from earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vxlan_port: Option<u16>,
     /// The version of its agent.
     pub version: String,
     /// Whether it is running, restarting or leaving.
@@ -44,6 +47,7 @@ impl NodeRecord {
         let version = version.to_owned();
         Self {
             vteps,
+            vxlan_port: None,
             version,
             mode: Mode::Up,
             seq: 0,
