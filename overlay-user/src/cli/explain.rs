@@ -100,8 +100,14 @@ async fn collect(agents: &Agents, path: &Path) -> Result<Evidence> {
             return Err(error);
         }
     };
-    let probe::Observation { is_up, outcome } = source.run(Some((path.address, path.probe))).await?;
-    let mut evidence = Evidence { outcome, is_source_up: is_up, ..Evidence::default() };
+    let probe::Observation { is_up, has_destination, outcome } =
+        source.run(Some((path.address, path.probe))).await?;
+    let mut evidence = Evidence {
+        outcome,
+        is_source_up: is_up,
+        source_has_destination: has_destination,
+        ..Evidence::default()
+    };
     for wait in EVENT_POLLS {
         sleep(wait).await;
         for flow in nodes.flows(agents).await?.into_iter().filter(|flow| path.has(flow)) {

@@ -100,6 +100,14 @@ impl fmt::Display for Probe {
     }
 }
 
+/// Whether an interface has this address.
+pub(crate) fn is_assigned(ip: IpAddr) -> io::Result<bool> {
+    Ok(getifaddrs()?.filter_map(|interface| interface.address).any(|address| match ip {
+        IpAddr::V4(ip) => address.as_sockaddr_in().is_some_and(|own| own.ip() == ip),
+        IpAddr::V6(ip) => address.as_sockaddr_in6().is_some_and(|own| own.ip() == ip),
+    }))
+}
+
 /// A UDP socket, or a raw one for ICMP.
 fn datagram_socket(to: IpAddr, kind: SocketType) -> io::Result<UdpSocket> {
     let (family, icmp) = if to.is_ipv4() {

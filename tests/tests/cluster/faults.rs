@@ -28,13 +28,14 @@ const fn fault(code: &'static str, words: &'static str, [inject, probe, cure]: [
 const TO_DB: &str = "web db 5432";
 
 #[rustfmt::skip]
-const OF_CONTAINERS: [Fault; 8] = [
+const OF_CONTAINERS: [Fault; 9] = [
     fault("no_listener", "nobody listens on 80/tcp in db", ["", "web db 80", "db: iptables -t nat -A PREROUTING -p tcp --dport 80 -j REDIRECT --to 5432"]),
     fault("no_reply", "firewall and the routes inside db", ["db: iptables -A INPUT -p tcp -j DROP", TO_DB, "db: iptables -F"]),
     fault("no_reply", "firewall and the routes inside db", ["db: ip route add blackhole 10.1.200.1", "web db", "db: ip route del 10.1.200.1"]),
     fault("source_firewall", "inside web", ["web: iptables -A OUTPUT -p tcp -j DROP", TO_DB, "web: iptables -F"]),
     fault("no_container_route", "web has no", ["web: ip route add unreachable 10.1.200.2", TO_DB, "web: ip route del 10.1.200.2"]),
     fault("spoofed_ip", "web sends from", ["web: ip addr add 10.1.0.77/32 dev eth0; web: ip route add 10.1.200.2 dev eth0 src 10.1.0.77", TO_DB, "web: ip addr del 10.1.0.77/32 dev eth0"]),
+    fault("duplicate_address", "web also has 10.1.200.2", ["web: ip addr add 10.1.200.2/32 dev eth0", "web db", "web: ip addr del 10.1.200.2/32 dev eth0"]),
     fault("interface_down", "interface of db", ["db: ip link set eth0 down", TO_DB, "db: ip link set eth0 up"]),
     fault("interface_down", "interface of web", ["web: ip link set eth0 down", TO_DB, "web: ip link set eth0 up"]),
 ];
@@ -137,6 +138,7 @@ fn inject_and_cure(name: &str, faults: &[Fault]) {
         });
     };
     expect(&fleet, TO_DB, "reached", "web reaches db");
+    expect(&fleet, "web web", "reached", "web reaches web");
     for fault in faults {
         apply(&mut fleet, fault.inject);
         expect(&fleet, fault.probe, fault.code, fault.words);

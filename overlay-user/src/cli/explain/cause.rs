@@ -65,6 +65,8 @@ impl From<&Problem> for Cause {
 pub(super) struct Evidence {
     pub(super) outcome: Outcome,
     pub(super) is_source_up: bool,
+    /// Whether the destination's address is assigned inside the client.
+    pub(super) source_has_destination: bool,
     pub(super) is_server_down: bool,
     /// Whether the server's endpoint has left the cluster since the probe was planned.
     pub(super) is_withdrawn: bool,
@@ -161,6 +163,18 @@ pub(super) fn without_probe(path: &Path) -> Option<Cause> {
 pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
     let (from, probe) = (name(&path.from), path.probe);
     let to = evidence.server(path).map_or(path.to.as_str(), name);
+    if evidence.source_has_destination
+        && evidence.server(path).is_some_and(|server| server.id != path.from.id)
+    {
+        let address = path.address;
+        return Cause::new(
+            "duplicate_address",
+            format!("{from} also has {address}, the address of {to}, so the probe did not leave it"),
+            format!(
+                "remove that address in {from}; if it is from another network, give the networks different subnets"
+            ),
+        );
+    }
     if evidence.outcome == Outcome::Replied {
         let audited = evidence
             .flows

@@ -13,7 +13,7 @@ use crate::{
         container::{self, Interface},
         kubernetes::NodePod,
     },
-    kernel::traffic::{Outcome, Probe},
+    kernel::traffic::{Outcome, Probe, is_assigned},
 };
 
 /// For how long a temporary pod may live.
@@ -24,6 +24,8 @@ const POD_LIFETIME: Duration = Duration::from_mins(1);
 pub(super) struct Observation {
     /// Whether its interface is up.
     pub(super) is_up: bool,
+    /// Whether it has the destination's address itself.
+    pub(super) has_destination: bool,
     pub(super) outcome: Outcome,
 }
 
@@ -48,9 +50,12 @@ impl Prober {
     pub(super) async fn run(self, probe: Option<(IpAddr, Probe)>) -> Result<Observation> {
         match self {
             Self::Local(Interface { namespace, link }) => {
-                let outcome = probe.map(|(to, probe)| namespace.enter(|| probe.send(to))).transpose();
-                let outcome = outcome.context("cannot send the probe")?.unwrap_or_default();
-                Ok(Observation { is_up: link.operational, outcome })
+                let send = |(to, probe): (IpAddr, Probe)| {
+                    namespace.enter(|| Ok((is_assigned(to)?, probe.send(to)?)))
+                };
+                let (has_destination, outcome) =
+                    probe.map(send).transpose().context("cannot send the probe")?.unwrap_or_default();
+                Ok(Observation { is_up: link.operational, has_destination, outcome })
             }
             Self::Pod(pod, from) => {
                 let words = probe.map(|(to, probe)| [to.to_string(), probe.to_string()]);
