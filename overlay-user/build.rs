@@ -30,7 +30,10 @@ const UNALIGNED: &str = "-Clink-arg=--cpu-features=+allows-misaligned-mem-access
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    for watched in ["overlay-ebpf", "overlay-common/src", "Cargo.toml", "Cargo.lock"] {
+    // Not the whole directory of a package: tools write temporary files there, as cargo-cyclonedx does for each release.
+    for watched in
+        ["overlay-ebpf/src", "overlay-ebpf/Cargo.toml", "overlay-common/src", "Cargo.toml", "Cargo.lock"]
+    {
         println!("cargo:rerun-if-changed={}", root.join(watched).display());
     }
     // Cargo treats a missing path as always changed.
