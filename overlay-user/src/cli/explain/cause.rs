@@ -176,18 +176,7 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
         );
     }
     if evidence.outcome == Outcome::Replied {
-        let audited = evidence
-            .flows
-            .iter()
-            .find_map(|flow| flow.policy.as_ref().filter(|_| flow.verdict == FlowVerdict::Audited));
-        let but = audited
-            .map(|policy| format!(", but policy {policy} would deny it without audit mode"))
-            .unwrap_or_default();
-        return Cause {
-            code: REACHED.to_owned(),
-            message: format!("{from} reaches {to} at {probe}{but}"),
-            remedy: None,
-        };
+        return reached(path, evidence, to);
     }
     if let Some(flow) = evidence.dropped() {
         // A node's problem is the cause of such a drop.
@@ -243,6 +232,18 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
             lost(path, evidence, to)
         }
     }
+}
+
+fn reached(path: &Path, evidence: &Evidence, to: &str) -> Cause {
+    let audited = evidence
+        .flows
+        .iter()
+        .find_map(|flow| flow.policy.as_ref().filter(|_| flow.verdict == FlowVerdict::Audited));
+    let but = audited
+        .map(|policy| format!(", but policy {policy} would deny it without audit mode"))
+        .unwrap_or_default();
+    let message = format!("{} reaches {to} at {}{but}", name(&path.from), path.probe);
+    Cause { code: REACHED.to_owned(), message, remedy: None }
 }
 
 fn no_route(path: &Path) -> Cause {
