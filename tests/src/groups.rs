@@ -12,7 +12,10 @@ use overlay_lab::{Container, Host, Lab};
 use overlay_user::multicast;
 use rustix::net::{AddressFamily, Protocol, SocketType};
 
-use crate::support::{BLUE, addresses, dump, hosts, links, start, wait_for};
+use crate::{
+    support::{BLUE, addresses, dump, hosts, links, start, wait_for},
+    udp,
+};
 
 /// The UDP port used for every multicast group.
 pub const PORT: u16 = 5007;
@@ -72,7 +75,7 @@ pub fn listen_by(container: &Container, group: IpAddr, protocol: u8) -> UdpSocke
 /// Binds a UDP socket, or a raw socket for any other IP protocol.
 pub fn open(protocol: u8, at: SocketAddr) -> io::Result<UdpSocket> {
     if protocol == UDP {
-        return UdpSocket::bind(at);
+        return udp::bind(at);
     }
     let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let protocol = NonZeroU32::new(protocol.into()).map(Protocol::from_raw);

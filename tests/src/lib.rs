@@ -14,4 +14,5 @@ pub mod ring;
 pub mod services;
 pub mod support;
 pub mod tap;
+pub mod udp;
 pub mod wire;

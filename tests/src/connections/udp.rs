@@ -18,7 +18,7 @@ impl UdpServers {
     /// Binds `port` of all backends, in both families.
     pub fn new(lab: &Lab, port: u16) -> Self {
         let sockets = BACKENDS.map(|name| {
-            let bind = || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port));
+            let bind = || crate::udp::bind((Ipv6Addr::UNSPECIFIED, port));
             (container(lab, name).netns.enter(bind).expect("inside").expect("bound"), name)
         });
         Self(sockets.into())

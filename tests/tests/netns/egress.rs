@@ -12,6 +12,7 @@ use overlay_lab::{Lab, Netns, add_address, run};
 use overlay_tests::{
     raw::VXLAN,
     support::{BLUE, Drops, addresses, assert_connected, container, hosts, wait_for},
+    udp,
 };
 
 /// An underlay host that is not a node. `SERVER` is behind it.
@@ -135,7 +136,7 @@ fn egress_is_masqueraded_and_ingress_is_blocked() {
 /// Whether a datagram from one namespace reaches a port in another. The payload is a VXLAN header with the VNI of
 /// Docker's ingress network.
 fn arrives(from: &Netns, to: &Netns, at: SocketAddr) -> bool {
-    let server = to.enter(|| UdpSocket::bind(at)).expect("inside").expect("bound");
+    let server = to.enter(|| udp::bind(at)).expect("inside").expect("bound");
     server.set_read_timeout(Some(CONNECT_TIMEOUT)).expect("set");
     let any: IpAddr = if at.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
     let client = from.enter(|| UdpSocket::bind((any, 0))).expect("inside").expect("bound");

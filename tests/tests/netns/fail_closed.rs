@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, UdpSocket},
+    net::{Ipv4Addr, Ipv6Addr, UdpSocket},
     path::PathBuf,
     process::Command,
     time::Duration,
@@ -12,6 +12,7 @@ use overlay_lab::{Capture, Container, Host, Lab, run};
 use overlay_tests::{
     raw::{BROADCAST, udp4, udp6},
     support::{self, assert_connected, container, device_mac, endpoint, mac, pair, v4, v6, wait_for_capture},
+    udp,
 };
 
 /// The VTEP address of the container's host.
@@ -20,7 +21,8 @@ const PORT: u16 = 6100;
 
 /// A UDP socket on the host, bound to the wildcard address.
 fn listener(host: &Host) -> UdpSocket {
-    let socket = host.netns.enter(|| UdpSocket::bind(("::", PORT))).expect("inside").expect("bound");
+    let socket =
+        host.netns.enter(|| udp::bind((Ipv6Addr::UNSPECIFIED, PORT))).expect("inside").expect("bound");
     socket.set_read_timeout(Some(Duration::from_millis(300))).expect("set");
     socket
 }
@@ -100,8 +102,7 @@ fn with_every_program_detached_nothing_leaves_a_container() {
 fn host_receives_nothing_with_from_container_detached() {
     let mut lab = pair("unguarded");
     let listening = |ip: Ipv4Addr, port: u16| {
-        let socket =
-            lab.hosts[0].netns.enter(|| UdpSocket::bind((ip, port))).expect("inside").expect("bound");
+        let socket = lab.hosts[0].netns.enter(|| udp::bind((ip, port))).expect("inside").expect("bound");
         socket.set_read_timeout(Some(Duration::from_millis(300))).expect("set");
         socket
     };

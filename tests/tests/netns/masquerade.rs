@@ -15,6 +15,7 @@ use overlay_tests::{
         BLUE, BLUE_VNI, Drops, RED, RED_VNI, assert_connected, container, mac, pair, v4, wait_for,
         wait_for_capture,
     },
+    udp,
 };
 
 /// The number of forged datagrams.
@@ -54,7 +55,7 @@ fn forged() -> Vec<u8> {
 
 fn socket(netns: &Netns, at: impl Into<SocketAddr>) -> UdpSocket {
     let at = at.into();
-    let socket = netns.enter(|| UdpSocket::bind(at)).expect("inside").expect("bound");
+    let socket = netns.enter(|| udp::bind(at)).expect("inside").expect("bound");
     socket.set_read_timeout(Some(Duration::from_millis(300))).expect("set");
     socket
 }

@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, TcpListener, TcpStream},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use overlay_tests::{
         BLUE, BLUE_VNI, Drops, RED, RED_VNI, addresses, assert_connected, container, device_mac, hosts, mac,
         start, v4, wait_for_capture,
     },
+    udp,
 };
 
 /// The VTEP of the first host, which receives the injected frames.
@@ -150,10 +151,9 @@ fn vtep_reaches_only_its_own_network() {
 /// Whether a UDP socket on the first host receives from a machine without an agent, where any source port is free.
 fn udp_arrives(rogue: &Rogue, port: u16, from_port: u16) -> bool {
     let listener =
-        rogue.lab.hosts[0].netns.enter(|| UdpSocket::bind((TARGET, port))).expect("inside").expect("bound");
+        rogue.lab.hosts[0].netns.enter(|| udp::bind((TARGET, port))).expect("inside").expect("bound");
     listener.set_read_timeout(Some(Duration::from_secs(1))).expect("set");
-    let sender =
-        rogue.netns.enter(|| UdpSocket::bind((UNKNOWN_PEER, from_port))).expect("inside").expect("bound");
+    let sender = rogue.netns.enter(|| udp::bind((UNKNOWN_PEER, from_port))).expect("inside").expect("bound");
     sender.send_to(b"hello", (TARGET, port)).expect("sent");
     listener.recv(&mut [0; 16]).is_ok()
 }
