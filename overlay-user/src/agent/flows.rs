@@ -6,6 +6,7 @@ mod names;
 use std::{
     future::Future,
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -58,7 +59,7 @@ pub(super) async fn run<F: Future<Output = Duration>>(
 type Group = (Ifindex, FlowVerdict, Option<DropReason>);
 
 /// What tells the flows of a group apart.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     vni: u32,
     protocol: Protocol,
@@ -74,7 +75,7 @@ struct Key {
 
 /// This node's flows.
 pub(super) struct Flows {
-    history: History<Group, Key>,
+    history: History<Group, Arc<Key>>,
     pub(super) frames: Frames,
     rules: RuleNames,
     vxlan_port: u16,
@@ -161,7 +162,7 @@ impl Flows {
             is_from_own_node: event.has(Event::OWN_NODE),
             names: ends.map(|end| end.and_then(|(_, endpoint)| endpoint.name.clone())),
         };
-        let (rule, key) = (key.rule, ((ifindex, verdict, reason), key));
+        let (rule, key) = (key.rule, ((ifindex, verdict, reason), Arc::new(key)));
         if event.has(Event::KNOWN) && verdict != FlowVerdict::Dropped && self.history.contains(&key) {
             return;
         }
@@ -202,7 +203,7 @@ impl Flows {
         let page = &all[..all.iter().take_while(|(_, flow)| fits(flow)).count()];
         let more = page.len() < all.len();
         FlowList {
-            flows: page.iter().map(|(_, flow)| flow.clone()).collect(),
+            flows: page.iter().map(|&(_, flow)| flow.clone()).collect(),
             cursor: page.last().filter(|_| more).map_or(self.history.cursor(), |(cursor, _)| *cursor),
             more,
             lost,

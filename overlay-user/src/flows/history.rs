@@ -11,7 +11,8 @@ pub(crate) const MAX_FLOWS: usize = 4096;
 ///
 /// Each flow belongs to a group `G`, and the largest group makes room. So a scan or a flood evicts only its own flows.
 pub(crate) struct History<G, K> {
-    flows: BTreeMap<(G, K), (u64, Flow)>,
+    /// Boxed, because the nodes of a B-tree are half empty after a scan.
+    flows: BTreeMap<(G, K), (u64, Box<Flow>)>,
     /// The keys of each group, by the cursor of their last event.
     groups: BTreeMap<G, BTreeMap<u64, K>>,
     cursor: u64,
@@ -36,7 +37,7 @@ impl<G: Ord + Copy, K: Ord + Clone> History<G, K> {
         self.cursor += 1;
         let group = self.groups.entry(key.0).or_default();
         group.insert(self.cursor, key.1.clone());
-        let (cursor, flow) = self.flows.entry(key).or_insert_with(|| (0, create(self.cursor)));
+        let (cursor, flow) = self.flows.entry(key).or_insert_with(|| (0, Box::new(create(self.cursor))));
         group.remove(cursor);
         *cursor = self.cursor;
         flow
@@ -56,8 +57,13 @@ impl<G: Ord + Copy, K: Ord + Clone> History<G, K> {
     }
 
     /// The flows that were touched after a cursor, the most recent one last. Each comes with the cursor that follows it.
-    pub(crate) fn after(&self, cursor: u64) -> Vec<&(u64, Flow)> {
-        let mut found: Vec<_> = self.flows.values().filter(|(touched, _)| *touched > cursor).collect();
+    pub(crate) fn after(&self, cursor: u64) -> Vec<(u64, &Flow)> {
+        let mut found: Vec<_> = self
+            .flows
+            .values()
+            .filter(|(touched, _)| *touched > cursor)
+            .map(|(touched, flow)| (*touched, &**flow))
+            .collect();
         found.sort_unstable_by_key(|(touched, _)| *touched);
         found
     }
@@ -76,7 +82,7 @@ mod tests {
     use super::*;
     use crate::flows::sample::flow;
 
-    fn ports(flows: &[&(u64, Flow)]) -> Vec<u16> {
+    fn ports(flows: &[(u64, &Flow)]) -> Vec<u16> {
         flows.iter().filter_map(|(_, flow)| flow.destination.port).collect()
     }
 

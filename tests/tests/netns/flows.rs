@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const DB_PORT: u16 = 5432;
 const APP_PORT: u16 = 8080;
 const VIP: u8 = 100;
+/// The number of flows that an agent keeps.
+const MAX_FLOWS: usize = 4096;
 
 /// `db` (1) and `app` (2) on the first host, and `proxy` (3) on the second. The service `sql` leads to `db`.
 fn lab(name: &str, policies: &str) -> (Lab, [TcpListener; 2]) {
@@ -184,6 +186,17 @@ fn follow_prints_a_connection_as_it_happens() {
     assert!(["proxy (", "app (", "8080/tcp", "allowed"].iter().all(|part| row.contains(part)), "{row}");
 }
 
+/// Scans ports faster than the rate limit until the agent has returned freed memory to the kernel, which it does every
+/// five seconds. Returns the least memory seen.
+fn least_during_scan(scan: &mut impl FnMut(usize), memory: impl Fn() -> u64) -> u64 {
+    let samples = (0..60).map(|_| {
+        scan(50);
+        thread::sleep(Duration::from_millis(100));
+        memory()
+    });
+    samples.min().expect("a sample")
+}
+
 #[test]
 fn a_flood_of_drops_hides_no_other_drop_and_does_not_grow_the_agent() {
     let policy = "[[policy]]\nname = \"all\"\nnetwork = \"blue\"\nfor = \"any\"\nallow_from = \"none\"\n";
@@ -200,21 +213,32 @@ fn a_flood_of_drops_hides_no_other_drop_and_does_not_grow_the_agent() {
         .enter(|| UdpSocket::bind("0.0.0.0:0"))
         .expect("entered")
         .expect("bound");
-    let (before, drops) = (memory(), Drops::read(host));
-    for number in 0..200_000_u32 {
-        socket.send_to(b"x", (v4(1), (number % 60_000) as u16 + 1)).expect("sent");
-        if number == 100_000 {
-            connect(&lab, "proxy", (v4(2).into(), APP_PORT), false);
+    let mut ports = (1..60_000).cycle();
+    let mut scan = |count: usize| {
+        for port in ports.by_ref().take(count) {
+            socket.send_to(b"x", (v4(1), port)).expect("sent");
         }
-    }
+    };
+    // The rate limit makes the history grow with the duration of a flood, not with its size.
+    let empty = memory();
+    wait_for("a full history", Duration::from_secs(60), || {
+        least_during_scan(&mut scan, memory);
+        flows(host, "").len() == MAX_FLOWS
+    });
+    let (full, drops) = (least_during_scan(&mut scan, memory), Drops::read(host));
+    scan(100_000);
+    connect(&lab, "proxy", (v4(2).into(), APP_PORT), false);
+    scan(100_000);
+    let mut after = 0;
+    wait_for("flat memory", Duration::from_secs(20), || {
+        after = least_during_scan(&mut scan, memory);
+        after < full + 1024
+    });
     assert_eq!(only(host, "--to app", &["/verdict"]), json!(["dropped"]));
-    let (after, dropped) = (memory(), drops.since(host).total("policy_ingress"));
-    figure(
-        "flows",
-        &format!("agent's memory after {dropped} drops"),
-        format!("{after} KiB, {before} before"),
-    );
-    assert!(dropped > 100_000 && after < before + 8192);
+    let dropped = drops.since(host).total("policy_ingress");
+    let sizes = format!("{empty} KiB empty, {full} with a full history, {after} after {dropped} more drops");
+    figure("flows", "agent's memory", sizes);
+    assert!(dropped > 100_000 && flows(host, "").len() == MAX_FLOWS);
     let listed = host.overlay().arg("flows").output().expect("listed");
     assert!(String::from_utf8_lossy(&listed.stderr).contains("events were lost"));
 }
