@@ -113,10 +113,19 @@ impl Endpoints {
         let found: Vec<_> =
             unbound.filter_map(|(id, _)| Some((id.clone(), link_named(&veth::host_ifname(id))?))).collect();
         for (id, link) in found {
+            // Indices of other namespaces may match by chance.
+            let end = link.peer_among(&links).filter(|end| end.mac == Some(id.mac()));
+            // Setting the port up is the last step of creating a pair.
+            if end.is_some_and(|end| !link.up || !end.up && host::is_required(&id, state)) {
+                tracing::warn!(endpoint = %id, "the previous agent did not finish its interface, which is removed");
+                if let Err(error) = host.delete_veth(link.ifindex).await {
+                    tracing::warn!(endpoint = %id, "{error}");
+                }
+                continue;
+            }
             tracing::warn!(endpoint = %id, "its interface exists, but its namespace is no longer known");
-            // Indices of other namespaces may match by chance, and a container's end is here, but down, until its
-            // container engine moves it.
-            let host_end = link.peer_among(&links).filter(|end| end.up && end.mac == Some(id.mac()));
+            // A container's end is here, but down, until its container engine moves it.
+            let host_end = end.filter(|end| end.up);
             self.rebind(&id, link, host_end, state);
             adopt(state, id, link, host_end.is_some());
         }

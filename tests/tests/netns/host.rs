@@ -1,10 +1,10 @@
 //! Hosts as members of a network: hosts and containers reach each other.
 
-use std::{net::IpAddr, time::Duration};
+use std::{fs, net::IpAddr, time::Duration};
 
 use overlay_lab::{Engine, Host, Lab, Netns, Options, run};
 use overlay_tests::support::{
-    BLUE, RED, addresses, assert_connected, container, endpoint, hosts, start, wait_for,
+    BLUE, RED, addresses, assert_connected, container, endpoint, hosts, links, start, wait_for,
 };
 
 /// Two hosts with one blue container each, and a declared endpoint for each host.
@@ -148,6 +148,34 @@ fn every_host_joins_a_network_with_the_host_option() {
     lab.cluster.networks[0].options.clear();
     lab.write_cluster().expect("written");
     wait_for("no interface", Duration::from_secs(5), || own_addresses(&lab.hosts[0], 42).is_empty());
+}
+
+#[test]
+fn host_interface_that_a_stopped_agent_left_unfinished_is_replaced() {
+    let mut lab = hosts("hosthalf", 1);
+    lab.cluster.networks[0].options.push_str("host = true\n");
+    start(&mut lab);
+    wait_all_hosts_joined(&lab, 42);
+    let host = &mut lab.hosts[0];
+    let link = |host: &Host| links(&host.netns)["ov-42"].clone();
+    let port = link(host)["link"].as_str().expect("the other end").to_owned();
+    // The agent sets the interface up, then its port, and then saves the binding.
+    for down in [&["ov-42", &port][..], &[&port], &["ov-42"], &[]] {
+        let index = link(host)["ifindex"].clone();
+        host.stop_agent().expect("stopped");
+        for device in down {
+            host.netns.ip(&format!("link set {device} down")).expect("set");
+        }
+        for file in ["bindings.json", "bindings.json.bak"].map(|name| host.dir.join("state").join(name)) {
+            assert!(fs::remove_file(&file).is_ok() || !file.exists());
+        }
+        host.start_agent().expect("started");
+        wait_for(&format!("the interface, with {down:?} down"), Duration::from_secs(10), || {
+            let is_bound = endpoint(host, "host-h1")["state"] == "ready";
+            is_bound && own_addresses(host, 42).len() == 2
+        });
+        assert_eq!(link(host)["ifindex"] == index, down.is_empty(), "{down:?}");
+    }
 }
 
 #[test]

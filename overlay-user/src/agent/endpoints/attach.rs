@@ -50,7 +50,7 @@ impl Endpoints {
             let netns = self.bindings.get(id).map(|binding| binding.netns.display().to_string());
             return Err(ApiError::conflict(format!(
                 "endpoint {id} is bound to {}; delete it first: overlay endpoint delete {id}",
-                netns.as_deref().unwrap_or("a container")
+                netns.as_deref().filter(|netns| !netns.is_empty()).unwrap_or("a container")
             )));
         }
         let lost = || ApiError::conflict("another node has claimed the address at the same time; try again");
