@@ -84,6 +84,18 @@ impl Host {
         self.dir.join("overlay.toml")
     }
 
+    /// Its agent's state directory.
+    pub fn state_dir(&self) -> PathBuf {
+        self.dir.join("state")
+    }
+
+    /// Removes a state file, which must exist, and its backup.
+    pub fn remove_state_file(&self, name: &str) -> Result<()> {
+        [name.to_owned(), format!("{name}.bak")].iter().try_for_each(|name| {
+            fs::remove_file(self.state_dir().join(name)).with_context(|| format!("cannot remove {name}"))
+        })
+    }
+
     /// The path of its agent's log.
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("agent.log")
@@ -164,7 +176,7 @@ impl Host {
         [
             ("OVERLAY_CONFIG", self.config()),
             ("OVERLAY_RUN_DIR", self.dir.join("run")),
-            ("OVERLAY_STATE_DIR", self.dir.join("state")),
+            ("OVERLAY_STATE_DIR", self.state_dir()),
             ("OVERLAY_PIN_DIR", self.pin_dir.clone()),
         ]
     }
@@ -216,7 +228,7 @@ impl Host {
             .arg("--run-dir")
             .arg(self.dir.join("run"))
             .arg("--state-dir")
-            .arg(self.dir.join("state"))
+            .arg(self.state_dir())
             .arg("--pin-dir")
             .arg(&self.pin_dir)
             .envs(self.join.iter().map(|token| ("OVERLAY_JOIN", token)))

@@ -145,15 +145,15 @@ fn node_rejoins_after_state_loss_and_clock_skew() {
     const LATER: u64 = 10 * 365 * 86_400;
     let mut fleet = Fleet::new("clock", 3);
     let host = 1;
-    let gossip = fleet.lab.hosts[host].dir.join("state/gossip.json");
+    let gossip = fleet.lab.hosts[host].state_dir().join("gossip.json");
     fleet.lab.hosts[host].stop_agent().expect("stopped");
     set_start(&gossip, LATER);
     fleet.lab.hosts[host].start_agent().expect("started");
     fleet.wait_connected();
     let ahead = start_of(&gossip);
     fleet.lab.hosts[host].kill_agent().expect("killed");
-    for file in ["gossip.json", "gossip.json.bak", "peers.json", "peers.json.bak"] {
-        fs::remove_file(gossip.with_file_name(file)).expect("it was there");
+    for file in ["gossip.json", "peers.json"] {
+        fleet.lab.hosts[host].remove_state_file(file).expect("it was there");
     }
     for other in fleet.others(&[host]) {
         fleet.wait_for_states(other, &[host], NodeState::AgentDown, JOIN_TIMEOUT);

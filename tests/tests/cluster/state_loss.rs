@@ -16,15 +16,13 @@ const FILES: [&str; 6] =
     ["gossip.json", "peers.json", "bindings.json", "join.json", "keyring.json", "wireguard.key"];
 
 fn state_file(fleet: &Fleet, host: usize, name: &str) -> PathBuf {
-    fleet.lab.hosts[host].dir.join("state").join(name)
+    fleet.lab.hosts[host].state_dir().join(name)
 }
 
 /// Removes a host's files and their backups, except the seeds and keys.
 fn lose_state(fleet: &Fleet, host: usize) {
     for name in &FILES[..3] {
-        for name in [(*name).to_owned(), format!("{name}.bak")] {
-            fs::remove_file(state_file(fleet, host, &name)).expect("it is there");
-        }
+        fleet.lab.hosts[host].remove_state_file(name).expect("it is there");
     }
 }
 

@@ -75,7 +75,7 @@ fn record(lab: &mut Lab, release: Release) {
     let before = audits();
     wait_for("the next audit", Duration::from_secs(30), || audits() > before);
     host.stop_agent().expect("stopped");
-    copy_files(&host.dir.join("state"), &release.file("state"));
+    copy_files(&host.state_dir(), &release.file("state"));
     fs::write(release.file("state.json"), expected + "\n").expect("written");
 }
 
@@ -88,7 +88,7 @@ fn check(release: Release) {
         return record(&mut lab, release);
     }
     let host = &mut lab.hosts[0];
-    copy_files(&release.file("state"), &host.dir.join("state"));
+    copy_files(&release.file("state"), &host.state_dir());
     host.start_agent().expect("an agent");
     let expected = fs::read(release.file("state.json")).expect("read");
     assert_eq!(restored(host, release), serde_json::from_slice::<Value>(&expected).expect("JSON"));

@@ -18,7 +18,7 @@ fn exposed_bytes(host: &Host) -> Vec<u8> {
 
 pub(crate) fn private_key_is_not_exposed(lab: &Lab) {
     for host in &lab.hosts {
-        let text = fs::read_to_string(host.dir.join("state/wireguard.key")).expect("the key");
+        let text = fs::read_to_string(host.state_dir().join("wireguard.key")).expect("the key");
         let bytes = BASE64.decode(text.trim().as_bytes()).expect("a key");
         let (exposed, public) = (exposed_bytes(host), host.public_key().expect("a key"));
         let is_exposed = |key: &[u8]| exposed.windows(key.len()).any(|found| found == key);

@@ -17,12 +17,12 @@ use crate::{
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn file(host: &Host) -> PathBuf {
-    host.dir.join("state/bindings.json")
+    host.state_dir().join("bindings.json")
 }
 
 /// The files in the state directory with exactly these bytes, other than the active state file.
 fn set_aside(host: &Host, bytes: &[u8]) -> Vec<PathBuf> {
-    let entries = fs::read_dir(host.dir.join("state")).expect("a directory");
+    let entries = fs::read_dir(host.state_dir()).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path()).filter(|path| *path != file(host));
     paths.filter(|path| fs::read(path).is_ok_and(|content| content == bytes)).collect()
 }

@@ -32,7 +32,7 @@ fn uninstall_leaves_a_host_as_it_was() {
     assert_connected(container(&lab, "a"), container(&lab, "b"));
     // The leftovers of a crash and a state file that was moved aside must be removed too.
     kill_all(&mut lab);
-    fs::write(lab.hosts[0].dir.join("state/bindings.json"), "{").expect("written");
+    fs::write(lab.hosts[0].state_dir().join("bindings.json"), "{").expect("written");
     lab.start_agents().expect("started again");
     let running = before.diff(&Snapshot::of(&lab));
     let objects = objects(&lab);

@@ -1,6 +1,6 @@
 //! Hosts as members of a network: hosts and containers reach each other.
 
-use std::{fs, net::IpAddr, time::Duration};
+use std::{net::IpAddr, time::Duration};
 
 use overlay_lab::{Engine, Host, Lab, Netns, Options, run};
 use overlay_tests::support::{
@@ -166,9 +166,7 @@ fn host_interface_that_a_stopped_agent_left_unfinished_is_replaced() {
         for device in down {
             host.netns.ip(&format!("link set {device} down")).expect("set");
         }
-        for file in ["bindings.json", "bindings.json.bak"].map(|name| host.dir.join("state").join(name)) {
-            assert!(fs::remove_file(&file).is_ok() || !file.exists());
-        }
+        host.remove_state_file("bindings.json").expect("removed");
         host.start_agent().expect("started");
         wait_for(&format!("the interface, with {down:?} down"), Duration::from_secs(10), || {
             let is_bound = endpoint(host, "host-h1")["state"] == "ready";

@@ -105,7 +105,7 @@ fn uninstall_leaves_nothing_and_may_be_repeated() {
         assert!(output.status.success(), "{time}: {}", String::from_utf8_lossy(&output.stderr));
         let host = &lab.hosts[0];
         assert!(!host.pin_dir.exists(), "{time}: pins");
-        assert!(!host.dir.join("state").exists() && !host.dir.join("run").exists(), "{time}: files");
+        assert!(!host.state_dir().exists() && !host.dir.join("run").exists(), "{time}: files");
         let devices: Vec<String> = links(&host.netns).into_keys().collect();
         assert_eq!(devices, ["eth0", "lo"], "{time}");
         assert!(!links(&container(&lab, "a").netns).contains_key("eth0"), "{time}: the container's end");

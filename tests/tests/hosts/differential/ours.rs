@@ -44,7 +44,7 @@ pub(super) fn observe(setup: Setup, number: usize, expected: &Seen) -> Result<(S
     populate(&network, containers)?;
     if setup.event == Event::LostFile {
         let host = &mut network.fleet.lab.hosts[1];
-        let file = host.dir.join("state").join(STATE_FILES[number % STATE_FILES.len()]);
+        let file = host.state_dir().join(STATE_FILES[number % STATE_FILES.len()]);
         until("the file is written", TIMEOUT, || file.exists());
         host.kill_agent()?;
         fs::remove_file(file)?;
