@@ -12,6 +12,7 @@ use overlay_tests::support::{BLUE, addresses, container, hosts, start, v4, wait_
 
 #[test]
 fn tshark_finds_both_directions_and_the_reason_of_a_drop() {
+    run(Command::new("tshark").arg("--version")).expect("tshark is installed");
     let mut lab = hosts("capture", 2);
     for (number, name, host) in [(1, "db", 0), (2, "app", 1), (3, "proxy", 1)] {
         lab.declare_container(host, BLUE, name, &addresses(number)).expect("declared");
