@@ -91,16 +91,17 @@ async fn capture_in_pod(cluster: &Cluster, endpoint: &EndpointInfo, args: &Captu
     let mut arguments = vec!["capture", &endpoint.ips[0], &limits[0], &limits[1]];
     arguments.extend(args.dropped.then_some("--dropped"));
     let pod = cluster.node_pod(&endpoint.node, duration).await?;
-    match open_output(args) {
-        Ok(mut output) => {
-            print_error(&format!("capturing on {}", quoted(container::name(endpoint))));
-            pod.run(&arguments, &mut output).await
-        }
-        Err(error) => {
-            pod.delete().await;
-            Err(error)
-        }
-    }
+    let capture = async {
+        let mut output = open_output(args)?;
+        print_error(&format!("capturing on {}", quoted(container::name(endpoint))));
+        pod.run(&arguments, &mut output).await
+    };
+    let result = select! {
+        result = capture => result,
+        _ = ctrl_c() => Ok(()),
+    };
+    pod.delete().await;
+    result
 }
 
 async fn capture(client: &Client, endpoint: &EndpointInfo, args: &Capture) -> Result<()> {

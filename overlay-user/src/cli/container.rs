@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs,
+    net::IpAddr,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
@@ -43,6 +44,10 @@ pub(super) fn names(endpoint: &EndpointInfo) -> impl Iterator<Item = &str> + Clo
 /// Its addresses, without prefix lengths.
 pub(super) fn addresses(endpoint: &EndpointInfo) -> impl Iterator<Item = &str> {
     endpoint.ips.iter().filter_map(|ip| ip.split('/').next())
+}
+
+pub(super) fn has_address(endpoint: &EndpointInfo, ip: IpAddr) -> bool {
+    addresses(endpoint).any(|own| own.parse() == Ok(ip))
 }
 
 /// The error for a name that is none of the known ones.

@@ -47,11 +47,16 @@ impl Packet {
     }
 
     /// Also returns the transport header and what follows it.
-    fn read_outer(frame: &[u8]) -> (Self, &[u8]) {
-        let sliced = frame.get(Eth::LEN - 2..).and_then(<[u8]>::split_first_chunk).map(|(kind, payload)| {
-            (payload, LaxSlicedPacket::from_ether_type(EtherType(u16::from_be_bytes(*kind)), payload))
-        });
-        let Some((payload, net)) = sliced.and_then(|(payload, sliced)| Some((payload, sliced.net?))) else {
+    pub(crate) fn read_outer(frame: &[u8]) -> (Self, &[u8]) {
+        let parts = frame.get(Eth::LEN - 2..).and_then(<[u8]>::split_first_chunk);
+        parts
+            .map(|(kind, payload)| Self::read_payload(EtherType(u16::from_be_bytes(*kind)), payload))
+            .unwrap_or_default()
+    }
+
+    /// Like `read_outer`, for a packet without an Ethernet header.
+    pub(crate) fn read_payload(kind: EtherType, payload: &[u8]) -> (Self, &[u8]) {
+        let Some(net) = LaxSlicedPacket::from_ether_type(kind, payload).net else {
             return (Self::default(), &[]);
         };
         let (ips, ip_payload, is_later) = match &net {

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     io::{self, ErrorKind},
-    net::{IpAddr, SocketAddr, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     os::fd::{AsRawFd as _, OwnedFd},
     time::{Duration, Instant},
 };
@@ -14,13 +14,23 @@ use nix::{
     sys::socket::{self, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom},
 };
 use overlay_common::icmp;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, sockopt};
+use rustix::{
+    io::{Errno, ioctl_fionbio},
+    net::{
+        AddressFamily, SocketFlags, SocketType, bind, connect, getsockname, ipproto, socket_with,
+        sockopt::{self, Timeout},
+    },
+};
 use serde::{Deserialize, Serialize};
 
 /// How long a probe waits for its reply: enough for one retransmission of a SYN.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// The receive buffer of a tap.
 const TAP_BUFFER: usize = 16 << 20;
+/// More frames than that buffer holds. On a busy interface it would never be empty.
+const MAX_QUEUED_FRAMES: usize = 1 << 16;
+/// Enough for the headers of a frame, and for those that an ICMP error quotes.
+const HEADER_BYTES: usize = 256;
 
 /// A packet that tests whether a destination replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,29 +75,42 @@ impl Probe {
         }
     }
 
-    /// Sends it and waits for the reply.
-    pub(crate) fn send(self, to: IpAddr) -> io::Result<Outcome> {
-        let result = match self {
-            Self::Tcp(port) => TcpStream::connect_timeout(&(to, port).into(), TIMEOUT).map(drop),
+    /// Sends it and waits for the reply. Also returns its source port, or the identifier of an echo request.
+    pub(crate) fn send(self, to: IpAddr) -> io::Result<(Outcome, u16)> {
+        let (result, source_port) = match self {
+            Self::Tcp(port) => {
+                let (socket, own) = bound_socket(to, SocketType::STREAM)?;
+                sockopt::set_socket_timeout(&socket, Timeout::Send, Some(TIMEOUT))?;
+                (connect(&socket, &SocketAddr::new(to, port)).map_err(Into::into), own)
+            }
             Self::Udp(port) => {
-                exchange(&datagram_socket(to, SocketType::DGRAM)?, (to, port).into(), &[], |_| true)
+                let (socket, own) = bound_socket(to, SocketType::DGRAM)?;
+                (exchange(&socket.into(), (to, port).into(), &[], |_| true), own)
             }
-            Self::Echo => ping(&datagram_socket(to, SocketType::RAW)?, to),
+            Self::Echo => {
+                let id = std::process::id() as u16;
+                (ping(&ip_socket(to, SocketType::RAW)?.into(), to, id), id)
+            }
         };
-        let Err(error) = result else { return Ok(Outcome::Replied) };
-        #[expect(clippy::wildcard_enum_match_arm, reason = "ErrorKind is not exhaustive")]
-        match error.kind() {
-            ErrorKind::ConnectionRefused => Ok(Outcome::Refused),
-            ErrorKind::TimedOut | ErrorKind::WouldBlock => Ok(Outcome::Silent),
-            ErrorKind::HostUnreachable => Ok(Outcome::Unreachable),
-            // A blackhole route.
-            ErrorKind::InvalidInput => Ok(Outcome::NoRoute),
-            ErrorKind::NetworkUnreachable | ErrorKind::NetworkDown | ErrorKind::AddrNotAvailable => {
-                Ok(Outcome::NoRoute)
+        Ok((result.map_or_else(Outcome::of_error, |()| Ok(Outcome::Replied))?, source_port))
+    }
+}
+
+impl Outcome {
+    fn of_error(error: io::Error) -> io::Result<Self> {
+        Ok(match Errno::from_io_error(&error) {
+            // A server may reset a connection before `connect` returns.
+            Some(Errno::CONNRESET | Errno::PIPE) => Self::Replied,
+            Some(Errno::CONNREFUSED) => Self::Refused,
+            Some(Errno::TIMEDOUT | Errno::AGAIN | Errno::INPROGRESS) => Self::Silent,
+            Some(Errno::HOSTUNREACH | Errno::HOSTDOWN | Errno::NONET | Errno::NOPROTOOPT) => {
+                Self::Unreachable
             }
-            ErrorKind::PermissionDenied => Ok(Outcome::Filtered),
-            _ => Err(error),
-        }
+            // A blackhole route gives EINVAL.
+            Some(Errno::INVAL | Errno::NETUNREACH | Errno::NETDOWN | Errno::ADDRNOTAVAIL) => Self::NoRoute,
+            Some(Errno::PERM | Errno::ACCESS) => Self::Filtered,
+            _ => return Err(error),
+        })
     }
 }
 
@@ -108,18 +131,27 @@ pub(crate) fn is_assigned(ip: IpAddr) -> io::Result<bool> {
     }))
 }
 
-/// A UDP socket, or a raw one for ICMP.
-fn datagram_socket(to: IpAddr, kind: SocketType) -> io::Result<UdpSocket> {
+/// A socket and its port, which a failed `connect` would not reveal.
+fn bound_socket(to: IpAddr, kind: SocketType) -> io::Result<(OwnedFd, u16)> {
+    let socket = ip_socket(to, kind)?;
+    let any = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    bind(&socket, &SocketAddr::new(any, 0))?;
+    let port = SocketAddr::try_from(getsockname(&socket)?)?.port();
+    Ok((socket, port))
+}
+
+/// A TCP or UDP socket, or a raw one for ICMP.
+fn ip_socket(to: IpAddr, kind: SocketType) -> io::Result<OwnedFd> {
     let (family, icmp) = if to.is_ipv4() {
         (AddressFamily::INET, ipproto::ICMP)
     } else {
         (AddressFamily::INET6, ipproto::ICMPV6)
     };
-    Ok(socket_with(family, kind, SocketFlags::CLOEXEC, (kind == SocketType::RAW).then_some(icmp))?.into())
+    Ok(socket_with(family, kind, SocketFlags::CLOEXEC, (kind == SocketType::RAW).then_some(icmp))?)
 }
 
-fn ping(socket: &UdpSocket, to: IpAddr) -> io::Result<()> {
-    let echo = IcmpEchoHeader { id: std::process::id() as u16, seq: 1 };
+fn ping(socket: &UdpSocket, to: IpAddr, id: u16) -> io::Result<()> {
+    let echo = IcmpEchoHeader { id, seq: 1 };
     let mut request = Icmpv4Header::with_checksum(Icmpv4Type::EchoRequest(echo), &[]).to_bytes().to_vec();
     if to.is_ipv6() {
         // The kernel computes the checksum.
@@ -150,7 +182,7 @@ fn exchange(
             return Ok(());
         }
     }
-    Err(ErrorKind::TimedOut.into())
+    Err(Errno::TIMEDOUT.into())
 }
 
 /// A packet socket on one interface.
@@ -173,6 +205,20 @@ impl Tap {
         sockopt::set_socket_recv_buffer_size_force(&socket, TAP_BUFFER)?;
         socket::bind(socket.as_raw_fd(), &address)?;
         Ok(Self { socket, ifindex: address.ifindex() })
+    }
+
+    /// Visits the headers of the frames that are queued, and whether the interface has sent each.
+    pub(crate) fn drain(self, mut visit: impl FnMut(&[u8], bool)) -> io::Result<()> {
+        ioctl_fionbio(&self.socket, true)?;
+        let mut buffer = [0; HEADER_BYTES];
+        for _ in 0..MAX_QUEUED_FRAMES {
+            match self.receive(&mut buffer) {
+                Ok((length, is_sent)) => visit(&buffer[..length], is_sent),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::NetworkDown) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Waits for a frame. Returns its length, and whether the interface has sent it.

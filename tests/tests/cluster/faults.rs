@@ -1,6 +1,12 @@
 //! Injects faults, expects `overlay explain` or `overlay check` to name each, and follows the remedy.
 
-use std::{fs, net::TcpListener, process::Command};
+use std::{
+    fs,
+    net::{TcpListener, TcpStream},
+    process::Command,
+    thread,
+    time::Duration,
+};
 
 use anyhow::Result;
 use overlay_lab::{Host, figure, run};
@@ -26,6 +32,8 @@ const fn fault(code: &'static str, words: &'static str, [inject, probe, cure]: [
 }
 
 const TO_DB: &str = "web db 5432";
+/// The pause between the connections of a busy client.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
 
 #[rustfmt::skip]
 const OF_CONTAINERS: [Fault; 9] = [
@@ -41,7 +49,31 @@ const OF_CONTAINERS: [Fault; 9] = [
 ];
 
 #[rustfmt::skip]
-const OF_OBJECTS: [Fault; 7] = [
+const OF_FIREWALLS: [Fault; 10] = [
+    fault("rejected", "allow 5432/tcp in the firewall inside db", ["db: iptables -A INPUT -j REJECT", TO_DB, "db: iptables -F"]),
+    fault("rejected", "allow icmp in the firewall inside db", ["db: iptables -A INPUT -j REJECT", "web db", "db: iptables -F"]),
+    fault("rejected", "inside db", ["db: iptables -A INPUT -j REJECT --reject-with icmp-net-prohibited", TO_DB, "db: iptables -F"]),
+    fault("rejected", "inside db", ["db: iptables -A INPUT -j REJECT --reject-with icmp-proto-unreachable", TO_DB, "db: iptables -F"]),
+    fault("rejected", "inside db", ["db: ip6tables -A INPUT -p tcp -j REJECT", "web fd00:1::c8:2 5432", "db: ip6tables -F"]),
+    fault("no_listener", "REJECT rule", ["db: iptables -A INPUT -p tcp -j REJECT --reject-with tcp-reset", TO_DB, "db: iptables -F"]),
+    fault("source_firewall", "did not leave web", ["web: iptables -A OUTPUT -p tcp -j REJECT", TO_DB, "web: iptables -F"]),
+    fault("source_firewall", "delivered to web, which dropped it", ["web: iptables -A INPUT -j DROP", TO_DB, "web: iptables -F"]),
+    fault("source_firewall", "delivered to web, which dropped it", ["web: iptables -A INPUT -j DROP", "web db", "web: iptables -F"]),
+    fault("rejected", "router 10.88.0.2 replied", ["h1: overlay network update blue --egress; h1: ip route add 192.0.2.2 via 10.88.0.2; h2: ip route add prohibit 192.0.2.2", "web 192.0.2.2", "h2: ip addr add 192.0.2.2/32 dev lo"]),
+];
+
+#[rustfmt::skip]
+const OF_NEXT_HOPS: [Fault; 5] = [
+    fault("wrong_next_hop", "turn ARP on in web", ["web: ip link set eth0 arp off", TO_DB, "web: ip link set eth0 arp on"]),
+    fault("wrong_next_hop", "to spare instead of db", ["web: ip route add 10.1.200.2 via 10.1.200.3", TO_DB, "web: ip route del 10.1.200.2"]),
+    fault("wrong_next_hop", "to spare instead of db", ["web: ip neigh replace 10.1.200.2 dev eth0 lladdr 02:42:0a:01:c8:03", TO_DB, "web: ip neigh del 10.1.200.2 dev eth0"]),
+    fault("unknown_mac", "in web: ip neigh flush nud all", ["web: ip neigh replace 10.1.200.2 dev eth0 lladdr 02:00:00:00:00:01", TO_DB, "web: ip neigh flush nud all"]),
+    fault("unknown_mac", "in db: ip neigh flush nud all", ["db: ip neigh replace 10.1.200.1 dev eth0 lladdr 02:00:00:00:00:01", TO_DB, "db: ip neigh flush nud all"]),
+];
+
+#[rustfmt::skip]
+const OF_OBJECTS: [Fault; 8] = [
+    fault("no_listener", "nobody listens on 5433/tcp in db", ["h1: overlay service add typo --network blue --endpoint db --port 1:5433", "web typo 1", "h1: overlay service delete typo; h1: overlay service add typo --network blue --endpoint db --port 1:5432"]),
     fault("policy_ingress", "on node h2, policy p has no rule", ["h1: overlay policy add p --network blue --for endpoint:db --allow-from none", TO_DB, "h1: overlay policy add p --replace --network blue --for endpoint:db --allow-from 'endpoint:web 5432'"]),
     fault("policy_ingress", "the rule \"any 5000-6000\" of policy q", ["h1: overlay policy add q --network blue --for any --deny-from 'any 5000-6000'", TO_DB, "h1: overlay policy delete q"]),
     fault("policy_egress", "on node h1, policy r has no rule", ["h1: overlay policy add r --network blue --for endpoint:web --allow-to none", TO_DB, "h1: overlay policy delete r"]),
@@ -72,11 +104,19 @@ const OF_NICS: [Fault; 1] = [
     fault("checksum_offload", "ethtool -K eth0 tx off", ["h1: ethtool -K eth0 tx off; underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.1 udp dport 4789 @th,312,8 17 @th,448,16 set 0xdead;ip saddr 10.88.0.1 udp dport 4789 @th,312,8 6 @th,528,16 set 0xdead;};}'", TO_DB, "underlay: nft delete table bridge t"]),
 ];
 
-/// `web` on the first host, and `db`, which listens on 5432, on the second.
+/// `web` on the first host; `db`, which listens on 5432, and `spare` on the second.
 fn lab(name: &str) -> (Fleet, TcpListener) {
-    let fleet = fleet(name, ROUTED, &[(0, "web"), (1, "db")]);
-    let listener = container(&fleet.lab, "db").netns.enter(|| TcpListener::bind("0.0.0.0:5432"));
-    (fleet, listener.expect("entered").expect("bound"))
+    let fleet = fleet(name, ROUTED, &[(0, "web"), (1, "db"), (1, "spare")]);
+    let listener = listen(&fleet, "db");
+    (fleet, listener)
+}
+
+fn listen(fleet: &Fleet, name: &str) -> TcpListener {
+    container(&fleet.lab, name)
+        .netns
+        .enter(|| TcpListener::bind("[::]:5432"))
+        .expect("entered")
+        .expect("bound")
 }
 
 /// Starts an agent with these additional lines of configuration.
@@ -154,6 +194,68 @@ fn explain_names_faults_inside_containers() {
 }
 
 #[test]
+fn explain_names_the_firewall_that_rejects_or_drops() {
+    inject_and_cure("firewalls", &OF_FIREWALLS);
+}
+
+#[test]
+fn explain_names_wrong_next_hops() {
+    inject_and_cure("nexthops", &OF_NEXT_HOPS);
+}
+
+#[test]
+fn explain_names_the_one_faulty_backend_of_a_busy_client() {
+    let (mut fleet, db) = lab("backends");
+    let _spare = listen(&fleet, "spare");
+    apply(
+        &mut fleet,
+        "h1: overlay service add sql --network blue --ip 10.1.9.9 --endpoint db --endpoint spare",
+    );
+    let explain =
+        |fleet: &Fleet| report(&fleet.lab.hosts[0], "explain web sql 5432").1["message"].to_string();
+    until("the service works", TIMEOUT, || explain(&fleet).contains("web reaches"));
+    let healthy = explain(&fleet);
+
+    apply(&mut fleet, "spare: iptables -A INPUT -j DROP");
+    db.set_nonblocking(true).expect("set");
+    let causes = thread::scope(|scope| {
+        let causes = scope.spawn(|| [(); 5].map(|()| explain(&fleet)));
+        let connect = || {
+            while !causes.is_finished() {
+                let _may_time_out =
+                    TcpStream::connect_timeout(&([10, 1, 9, 9], 5432).into(), CONNECT_INTERVAL);
+                while db.accept().is_ok() {}
+                thread::sleep(CONNECT_INTERVAL);
+            }
+        };
+        container(&fleet.lab, "web").netns.enter(connect).expect("entered");
+        causes.join().expect("explained")
+    });
+    assert!(
+        causes.iter().all(|cause| cause.contains("delivered to spare, which did not reply")),
+        "{causes:?}"
+    );
+    assert!(healthy.contains("web reaches sql (2 of 2 backends probed)"), "{healthy}");
+}
+
+#[test]
+fn explain_counts_a_client_that_is_a_backend_and_warns_of_a_small_path_mtu() {
+    let (mut fleet, _db) = lab("warnings");
+    let _web = listen(&fleet, "web");
+    apply(&mut fleet, "h1: overlay service add sql --network blue --endpoint db --endpoint web");
+    let explain = |fleet: &Fleet, to: &str| report(&fleet.lab.hosts[0], &format!("explain web {to} 5432")).1;
+    until("both backends are probed", TIMEOUT, || {
+        explain(&fleet, "sql")["message"] == "web reaches sql (2 of 2 backends probed) at 5432/tcp"
+    });
+    apply(&mut fleet, "h1: ip route add 10.88.0.2 dev eth0 mtu 1400");
+    until("the MTU is named", TIMEOUT, || {
+        let cause = explain(&fleet, "db");
+        cause["code"] == "reached" && cause["remedy"].to_string().contains("raise the MTU")
+    });
+    assert_eq!(explain(&fleet, "web")["remedy"], Value::Null, "a local server does not use that path");
+}
+
+#[test]
 fn explain_names_faults_of_policies_services_and_networks() {
     inject_and_cure("objects", &OF_OBJECTS);
 }
@@ -212,7 +314,7 @@ fn check_names_the_faults_of_another_node_and_its_bundle_holds_no_key() {
     let parts = bundle.as_object().expect("an object");
     assert!(parts.values().all(|part| part.get("error").is_none()) && text.contains("10.1.200.2"), "{text}");
     let secrets =
-        ["keyring.json", "wireguard.key"].map(|file| fs::read_to_string(host.dir.join("state").join(file)));
+        ["keyring.json", "wireguard.key"].map(|file| fs::read_to_string(host.state_dir().join(file)));
     let secrets = secrets.map(|secret| secret.expect("a key")).join(" ");
     let keys: Vec<&str> = secrets.split(['"', ' ', '\n']).filter(|word| word.len() >= 32).collect();
     assert!(keys.len() >= 2 && !keys.iter().any(|key| text.contains(key)));

@@ -23,7 +23,7 @@ pub(crate) fn through_the_api_server(cluster: &Cluster<'_>) -> Result<()> {
         Ok(())
     };
     explain(&client.name, &format!("default/{} 80", web.name), "reached", "\"node\": \"n2\"")?;
-    explain("client", "shop 8080", "reached", "default/shop")?;
+    explain("client", "shop 8080", "reached", "default/shop (2 of 2 backends probed)")?;
     explain(&client.name, &format!("{} 81", web.name), "no_listener", &web.name)?;
     let typo = user.sh("! overlay explain --kubernetes default/clinet shop 2>&1")?;
     ensure!(typo.contains("did you mean \"default/client\""), "{typo}");

@@ -1,11 +1,18 @@
 //! Names the cause from what was seen of a probe. No I/O.
 
-use overlay_common::DropReason;
+mod drops;
+
+use std::net::IpAddr;
+
 use serde::Serialize;
 
-use super::path::{Path, contains};
+use super::{
+    evidence::Evidence,
+    frames::Response,
+    path::{Path, contains},
+};
 use crate::{
-    api::types::{EndpointInfo, EndpointState, Flow, FlowVerdict, NetworkInfo, Problem},
+    api::types::{EndpointState, FlowVerdict, NetworkInfo, Problem},
     cli::container::name,
     kernel::traffic::{Outcome, Probe},
     problem::ProblemCode,
@@ -30,6 +37,8 @@ const OF_PATH: [ProblemCode; 12] = [
     ProblemCode::InputBlocked,
     ProblemCode::Datapath,
 ];
+/// Those that stop only some packets. Their messages name each peer in parentheses.
+const OF_QUALITY: [ProblemCode; 2] = [ProblemCode::VtepMtu, ProblemCode::PacketLoss];
 /// Those that stop packets to the outside.
 const OF_EGRESS: [ProblemCode; 5] = [
     ProblemCode::NotForwarding,
@@ -60,53 +69,7 @@ impl From<&Problem> for Cause {
     }
 }
 
-/// The results of a probe.
-#[derive(Debug, Default)]
-pub(super) struct Evidence {
-    pub(super) outcome: Outcome,
-    pub(super) is_source_up: bool,
-    /// Whether the destination's address is assigned inside the client.
-    pub(super) source_has_destination: bool,
-    pub(super) is_server_down: bool,
-    /// Whether the server's endpoint has left the cluster since the probe was planned.
-    pub(super) is_withdrawn: bool,
-    /// The probe's flows.
-    pub(super) flows: Vec<Flow>,
-    /// The nodes on the path that could not be asked.
-    pub(super) unasked: Vec<String>,
-    /// Why the server's node does not reply over VXLAN.
-    pub(super) blocked_path: Option<Problem>,
-    /// The problems of both nodes.
-    pub(super) problems: Vec<Problem>,
-}
-
 impl Evidence {
-    /// The endpoint that the probe was sent to.
-    pub(super) fn server<'p>(&self, path: &'p Path) -> Option<&'p EndpointInfo> {
-        let was_chosen = |server: &&EndpointInfo| {
-            self.flows.iter().any(|flow| flow.destination.endpoint.as_ref() == Some(&server.id))
-        };
-        path.servers
-            .iter()
-            .find(was_chosen)
-            .or_else(|| path.servers.first().filter(|_| path.service.is_none()))
-    }
-
-    pub(super) fn dropped(&self) -> Option<&Flow> {
-        self.flows.iter().find(|flow| flow.verdict == FlowVerdict::Dropped)
-    }
-
-    fn is_delivered(&self, path: &Path) -> bool {
-        self.server(path).is_some_and(|server| self.flows.iter().any(|flow| flow.node == server.node))
-    }
-
-    /// Whether no further event can change the cause.
-    pub(super) fn is_complete(&self, path: &Path) -> bool {
-        self.dropped().is_some()
-            || self.is_delivered(path)
-            || path.servers.is_empty() && !self.flows.is_empty()
-    }
-
     fn problem(&self, codes: &[ProblemCode]) -> Option<Cause> {
         codes
             .iter()
@@ -120,7 +83,7 @@ fn label(network: &NetworkInfo) -> &str {
 }
 
 /// The cause if the destination is unknown while these nodes are dead.
-pub(super) fn of_dead_nodes(to: &str, nodes: &[String]) -> Cause {
+pub(super) fn of_dead_nodes<'n>(to: &str, nodes: impl IntoIterator<Item = &'n String>) -> Cause {
     let message = format!("{to} is on no live node, and may be on a dead one: {}", list(nodes));
     Cause::new(
         "node_dead",
@@ -161,9 +124,9 @@ pub(super) fn without_probe(path: &Path) -> Option<Cause> {
 }
 
 pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
-    let (from, probe) = (name(&path.from), path.probe);
+    let from = name(&path.from);
     let to = evidence.server(path).map_or(path.to.as_str(), name);
-    if evidence.source_has_destination
+    if evidence.client.has_destination
         && evidence.server(path).is_some_and(|server| server.id != path.from.id)
     {
         let address = path.address;
@@ -175,30 +138,35 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
             ),
         );
     }
-    if evidence.outcome == Outcome::Replied {
+    if evidence.client.outcome == Outcome::Replied {
         return reached(path, evidence, to);
     }
-    if let Some(flow) = evidence.dropped() {
-        // A node's problem is the cause of such a drop.
-        let problem = match flow.reason.as_deref() {
-            Some("no_route" | "not_encrypted" | "unknown_vtep") => evidence.problem(&OF_PATH),
-            // The endpoints of a node that has just been declared dead are withdrawn.
-            Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => evidence
-                .problem(&OF_PATH)
-                .or_else(|| evidence.blocked_path.as_ref().map(Cause::from))
-                .or_else(|| {
-                    (!evidence.unasked.is_empty() && evidence.is_withdrawn)
-                        .then(|| of_dead_nodes(to, &evidence.unasked))
-                }),
-            Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS).or_else(|| {
-                let message = format!("node {} has not set up the egress of this network yet", flow.node);
-                let remedy = "try again in a few seconds, then run `overlay status` there";
-                (!contains(&path.network, path.address)).then(|| Cause::new("not_routed", message, remedy))
-            }),
-            _ => None,
-        };
-        return problem.unwrap_or_else(|| of_drop(path, flow));
+    if let Some(other) = &evidence.detour {
+        return wrong_next_hop(path, other, to);
     }
+    if let Some(flow) = evidence.dropped() {
+        return drops::find(path, evidence, flow, to);
+    }
+    match evidence.client.frames.response {
+        Some(Response::Rejected(sender)) => rejected(path, evidence, sender, to),
+        Some(Response::Reply) if evidence.client.outcome == Outcome::Refused => {
+            no_listener(path, evidence, to)
+        }
+        Some(Response::Reply) => evidence.problem(&[ProblemCode::ChecksumOffload]).unwrap_or_else(|| {
+            let message = format!("the reply of {to} was delivered to {from}, which dropped it");
+            Cause::new(
+                "source_firewall",
+                message,
+                format!("let the firewall inside {from} accept replies, and check its rp_filter"),
+            )
+        }),
+        None => without_response(path, evidence, to),
+    }
+}
+
+/// No node has dropped the probe, and the tap has seen no response. On a busy interface it may have missed one.
+fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Cause {
+    let from = name(&path.from);
     let down = |who: &str| {
         Cause::new(
             "interface_down",
@@ -206,8 +174,8 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
             format!("set it up in {who} with `ip link set DEVICE up`, or restart that container"),
         )
     };
-    match evidence.outcome {
-        _ if !evidence.is_source_up => down(from),
+    match evidence.client.outcome {
+        _ if !evidence.client.is_up => down(from),
         _ if evidence.is_server_down => down(to),
         Outcome::NoRoute => no_route(path),
         Outcome::Unreachable if evidence.flows.is_empty() => no_route(path),
@@ -218,20 +186,56 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
             );
             Cause::new("source_firewall", message, format!("check the firewall and the routes inside {from}"))
         }
-        Outcome::Refused => {
-            let remedy =
-                format!("start the server in {to}, and let it listen on all addresses, not only on loopback");
-            Cause::new(
-                "no_listener",
-                format!("the probe was delivered, but nobody listens on {probe} in {to}"),
-                remedy,
-            )
-        }
+        Outcome::Refused => no_listener(path, evidence, to),
         _ if evidence.is_delivered(path) => delivered(path, evidence, to),
         Outcome::Replied | Outcome::Silent | Outcome::Unreachable | Outcome::Filtered => {
             lost(path, evidence, to)
         }
     }
+}
+
+fn wrong_next_hop(path: &Path, receiver: &str, to: &str) -> Cause {
+    let from = name(&path.from);
+    let (receiver, remedy) = if receiver == from {
+        ("its own MAC address", format!("turn ARP on in {from}: ip link set DEVICE arp on"))
+    } else {
+        (
+            receiver,
+            format!("remove the route or the neighbour entry in {from} that sends {} there", path.address),
+        )
+    };
+    Cause::new("wrong_next_hop", format!("{from} sent the probe to {receiver} instead of {to}"), remedy)
+}
+
+fn rejected(path: &Path, evidence: &Evidence, sender: IpAddr, to: &str) -> Cause {
+    let probe = evidence.translated(path.probe);
+    if sender == path.address || evidence.is_delivered(path) {
+        let message = format!("the probe was delivered, and the firewall of {to} rejected it");
+        return Cause::new("rejected", message, format!("allow {probe} in the firewall inside {to}"));
+    }
+    evidence.problem(&OF_EGRESS).unwrap_or_else(|| {
+        let message = format!("the host or router {sender} replied that {to} is unreachable");
+        Cause::new(
+            "rejected",
+            message,
+            format!("let its firewall forward {probe}, and check that it reaches {to} itself"),
+        )
+    })
+}
+
+fn no_listener(path: &Path, evidence: &Evidence, to: &str) -> Cause {
+    let probe = evidence.translated(path.probe);
+    let start = format!("start the server in {to} on all addresses, not only on loopback");
+    let remedy = if probe == path.probe {
+        format!("{start}; if it runs, look for a REJECT rule in its firewall")
+    } else {
+        format!("{start}, or correct the target port of service {}", path.to)
+    };
+    Cause::new(
+        "no_listener",
+        format!("the probe was delivered, but nobody listens on {probe} in {to}"),
+        remedy,
+    )
 }
 
 fn reached(path: &Path, evidence: &Evidence, to: &str) -> Cause {
@@ -242,8 +246,20 @@ fn reached(path: &Path, evidence: &Evidence, to: &str) -> Cause {
     let but = audited
         .map(|policy| format!(", but policy {policy} would deny it without audit mode"))
         .unwrap_or_default();
-    let message = format!("{} reaches {to} at {}{but}", name(&path.from), path.probe);
-    Cause { code: REACHED.to_owned(), message, remedy: None }
+    let problem = evidence.problems.iter().find(|problem| {
+        OF_QUALITY.iter().any(|code| problem.code == code.as_str())
+            && path.servers.iter().any(|server| problem.message.contains(&format!("({})", server.node)))
+    });
+    let warning = problem
+        .map(|problem| format!("; however, node {} reports: {}", path.from.node, problem.message))
+        .unwrap_or_default();
+    let to = if path.is_balanced() {
+        &format!("{} ({} of {} backends probed)", path.to, evidence.backends_reached, path.servers.len())
+    } else {
+        to
+    };
+    let message = format!("{} reaches {to} at {}{but}{warning}", name(&path.from), path.probe);
+    Cause { code: REACHED.to_owned(), message, remedy: problem.map(|problem| problem.fix.clone()) }
 }
 
 fn no_route(path: &Path) -> Cause {
@@ -274,7 +290,7 @@ fn delivered(path: &Path, evidence: &Evidence, to: &str) -> Cause {
         Cause::new(
             "no_reply",
             format!("the probe was delivered to {to}, which did not reply{udp}"),
-            format!("check the firewall and the routes inside {to}"),
+            format!("check the addresses, the firewall and the routes inside {to}"),
         )
     })
 }
@@ -301,70 +317,4 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Cause {
         };
         Cause::new("lost_on_underlay", message, remedy)
     })
-}
-
-fn of_drop(path: &Path, flow: &Flow) -> Cause {
-    let (from, node, code) = (name(&path.from), &flow.node, flow.reason.as_deref().unwrap_or_default());
-    let (sender, to) =
-        (flow.source.name.as_deref().unwrap_or(from), flow.destination.name.as_ref().unwrap_or(&path.to));
-    let reason = DropReason::ALL.into_iter().find(|reason| reason.name() == code);
-    let general = format!("node {node} drops {}", reason.map_or(code, |reason| reason.describe()));
-    let (message, remedy) = match code {
-        "policy_ingress" | "policy_egress" => of_policy(flow, from, to),
-        "no_backend" if path.service.as_ref().is_some_and(|service| service.backends.is_empty()) => (
-            format!("service {to} has no backend"),
-            "start its containers, or correct its selector".to_owned(),
-        ),
-        "no_backend" => (
-            format!("service {to} has no ready backend for {}", path.probe),
-            format!("use a port that `overlay service show {to}` lists, or add this one"),
-        ),
-        "unknown_neigh" | "unknown_mac" if path.servers.is_empty() => (
-            format!("no endpoint of network {} has the address {}", label(&path.network), path.address),
-            "look the address up with `overlay endpoint list`".to_owned(),
-        ),
-        "unknown_mac" => (general, format!("flush the neighbour table in {sender}: ip neigh flush all")),
-        "spoofed_ip" | "spoofed_arp" | "spoofed_nd" | "spoofed_mac" => (
-            format!("{sender} sends from an address that is not its own"),
-            "restore its IP and MAC addresses, or allow the others for its endpoint".to_owned(),
-        ),
-        "not_routed" if !path.network.egress && path.servers.is_empty() => return no_route(path),
-        "table_full" => (general, ProblemCode::TableFull.remedy().to_owned()),
-        "unknown_vtep" => (
-            flow.vtep.map_or(general, |source| {
-                format!("node {node} drops VXLAN from {source}, which is not a VTEP of the cluster")
-            }),
-            "remove the NAT between the hosts, or make that address the VTEP of its node".to_owned(),
-        ),
-        "no_route" => (general, ProblemCode::VtepUnroutable.remedy().to_owned()),
-        _ => (general, format!("run `overlay status` on node {node}")),
-    };
-    Cause::new(code, message, remedy)
-}
-
-fn of_policy(flow: &Flow, from: &str, to: &str) -> (String, String) {
-    let (node, policy) = (&flow.node, flow.policy.as_deref().unwrap_or("(deleted)"));
-    let port = flow
-        .destination
-        .port
-        .map_or_else(|| flow.protocol.clone(), |port| format!("{port}/{}", flow.protocol));
-    let is_ingress = flow.reason.as_deref() == Some("policy_ingress");
-    let what = format!(
-        "{} {from} to {to} at {port}",
-        if is_ingress { "the ingress from" } else { "the egress from" }
-    );
-    match &flow.rule {
-        Some(rule) => (
-            format!("on node {node}, the rule \"{rule}\" of policy {policy} denies {what}"),
-            format!("remove that rule from policy {policy}, or narrow it"),
-        ),
-        None => (
-            format!("on node {node}, policy {policy} has no rule that allows {what}"),
-            format!(
-                "add one that allows {} {} at {port}",
-                if is_ingress { "from" } else { "to" },
-                if is_ingress { from } else { to }
-            ),
-        ),
-    }
 }

@@ -67,6 +67,14 @@ impl Directory {
             && !self.services.iter().any(|service| is_named(service, text))
     }
 
+    /// The name of the endpoint with this MAC address, if the probe is for another endpoint.
+    pub(super) fn detour(&self, path: &Path, mac: &str) -> Option<String> {
+        let receiver =
+            self.endpoints.iter().find(|other| other.network == path.from.network && other.mac == mac)?;
+        (!path.servers.is_empty() && !container::has_address(receiver, path.address))
+            .then(|| container::name(receiver).to_owned())
+    }
+
     fn network(&self, name: &str) -> Result<NetworkInfo> {
         let found = self.networks.iter().find(|network| network.name == name);
         found.cloned().with_context(|| format!("there is no network {}; see `overlay status`", quoted(name)))
@@ -160,12 +168,17 @@ pub(super) fn contains(network: &NetworkInfo, address: IpAddr) -> bool {
 }
 
 impl Path {
+    /// Whether each probe may get another backend.
+    pub(super) fn is_balanced(&self) -> bool {
+        self.servers.len() > 1 && self.probe != Probe::Echo
+    }
+
     /// Whether a flow is the probe's, or that of a packet which the probe depends on.
     pub(super) fn has(&self, flow: &Flow) -> bool {
         let is_client = |endpoint: &Option<String>, ip: Option<IpAddr>| {
             // Another node knows no endpoint of a pod.
             endpoint.as_ref().map_or_else(
-                || ip.is_some_and(|ip| addresses(&self.from).any(|own| own == ip.to_string())),
+                || ip.is_some_and(|ip| container::has_address(&self.from, ip)),
                 |id| *id == self.from.id,
             )
         };

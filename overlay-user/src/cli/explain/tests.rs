@@ -3,8 +3,10 @@
 use serde_json::{from_value, json};
 
 use super::{
-    cause::{Evidence, find, without_probe},
+    cause::{find, without_probe},
+    evidence::Evidence,
     path::{Directory, Path},
+    probe::Observation,
 };
 use crate::{
     api::types::{Flow, FlowVerdict},
@@ -60,8 +62,8 @@ fn a_node_that_cannot_be_asked_is_not_blamed() {
     let (path, left) = (path("db").expect("a path"), Flow { node: "h1".into(), ..flow("web", "db", 80) });
     let code = |unasked: &[&str], flows: &[Flow]| {
         let unasked = unasked.iter().map(|node| (*node).to_owned()).collect();
-        find(&path, &Evidence { is_source_up: true, flows: flows.to_vec(), unasked, ..Evidence::default() })
-            .code
+        let client = Observation { is_up: true, ..Observation::default() };
+        find(&path, &Evidence { client, flows: flows.to_vec(), unasked, ..Evidence::default() }).code
     };
     let both = [left, flow("web", "db", 80)];
     assert_eq!(
@@ -77,7 +79,7 @@ fn a_neighbour_table_is_not_blamed_while_a_node_is_declared_dead() {
     let code = |is_withdrawn| {
         let evidence = Evidence {
             flows: vec![dropped.clone()],
-            unasked: vec!["h2".into()],
+            unasked: ["h2".into()].into(),
             is_withdrawn,
             ..Evidence::default()
         };

@@ -65,17 +65,8 @@ impl NodePod {
         }
     }
 
-    /// Runs `overlay` in the pod until it exits or Ctrl-C is pressed, and then deletes the pod.
-    pub(in crate::cli) async fn run(self, arguments: &[&str], output: &mut dyn Write) -> Result<()> {
-        let result = select! {
-            result = self.exec(arguments, output) => result,
-            _ = ctrl_c() => Ok(()),
-        };
-        self.delete().await;
-        result
-    }
-
-    async fn exec(&self, arguments: &[&str], output: &mut dyn Write) -> Result<()> {
+    /// Runs `overlay` in the pod until it exits.
+    pub(in crate::cli) async fn run(&self, arguments: &[&str], output: &mut dyn Write) -> Result<()> {
         let mut process = self.agents.exec(&self.name, arguments, AttachParams::default()).await?;
         let (mut stdout, stderr) = process.stdout().zip(process.stderr()).context("exec has no streams")?;
         let (status, mut messages) = (process.take_status().context("exec has no status")?, String::new());

@@ -1,0 +1,94 @@
+//! The cause of a probe that a node has dropped.
+
+use overlay_common::DropReason;
+
+use super::{Cause, Evidence, OF_EGRESS, OF_PATH, Path, contains, label, no_route, of_dead_nodes};
+use crate::{api::types::Flow, cli::container::name, problem::ProblemCode};
+
+pub(super) fn find(path: &Path, evidence: &Evidence, flow: &Flow, to: &str) -> Cause {
+    // A node's problem is the cause of such a drop.
+    let problem = match flow.reason.as_deref() {
+        Some("no_route" | "not_encrypted" | "unknown_vtep") => evidence.problem(&OF_PATH),
+        // The endpoints of a node that has just been declared dead are withdrawn.
+        Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => evidence
+            .problem(&OF_PATH)
+            .or_else(|| evidence.blocked_path.as_ref().map(Cause::from))
+            .or_else(|| {
+                (!evidence.unasked.is_empty() && evidence.is_withdrawn)
+                    .then(|| of_dead_nodes(to, &evidence.unasked))
+            }),
+        Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS).or_else(|| {
+            let message = format!("node {} has not set up the egress of this network yet", flow.node);
+            let remedy = "try again in a few seconds, then run `overlay status` there";
+            (!contains(&path.network, path.address)).then(|| Cause::new("not_routed", message, remedy))
+        }),
+        _ => None,
+    };
+    problem.unwrap_or_else(|| of_drop(path, flow))
+}
+
+fn of_drop(path: &Path, flow: &Flow) -> Cause {
+    let (from, node, code) = (name(&path.from), &flow.node, flow.reason.as_deref().unwrap_or_default());
+    let (sender, to) =
+        (flow.source.name.as_deref().unwrap_or(from), flow.destination.name.as_ref().unwrap_or(&path.to));
+    let reason = DropReason::ALL.into_iter().find(|reason| reason.name() == code);
+    let general = format!("node {node} drops {}", reason.map_or(code, |reason| reason.describe()));
+    let (message, remedy) = match code {
+        "policy_ingress" | "policy_egress" => of_policy(flow, from, to),
+        "no_backend" if path.service.as_ref().is_some_and(|service| service.backends.is_empty()) => (
+            format!("service {to} has no backend"),
+            "start its containers, or correct its selector".to_owned(),
+        ),
+        "no_backend" => (
+            format!("service {to} has no ready backend for {}", path.probe),
+            format!("use a port that `overlay service show {to}` lists, or add this one"),
+        ),
+        "unknown_neigh" | "unknown_mac" if path.servers.is_empty() => (
+            format!("no endpoint of network {} has the address {}", label(&path.network), path.address),
+            "look the address up with `overlay endpoint list`".to_owned(),
+        ),
+        "unknown_mac" => (general, format!("flush the neighbour table in {sender}: ip neigh flush nud all")),
+        "spoofed_ip" | "spoofed_arp" | "spoofed_nd" | "spoofed_mac" => (
+            format!("{sender} sends from an address that is not its own"),
+            "restore its IP and MAC addresses, or allow the others for its endpoint".to_owned(),
+        ),
+        "not_routed" if !path.network.egress && path.servers.is_empty() => return no_route(path),
+        "table_full" => (general, ProblemCode::TableFull.remedy().to_owned()),
+        "unknown_vtep" => (
+            flow.vtep.map_or(general, |source| {
+                format!("node {node} drops VXLAN from {source}, which is not a VTEP of the cluster")
+            }),
+            "remove the NAT between the hosts, or make that address the VTEP of its node".to_owned(),
+        ),
+        "no_route" => (general, ProblemCode::VtepUnroutable.remedy().to_owned()),
+        _ => (general, format!("run `overlay status` on node {node}")),
+    };
+    Cause::new(code, message, remedy)
+}
+
+fn of_policy(flow: &Flow, from: &str, to: &str) -> (String, String) {
+    let (node, policy) = (&flow.node, flow.policy.as_deref().unwrap_or("(deleted)"));
+    let port = flow
+        .destination
+        .port
+        .map_or_else(|| flow.protocol.clone(), |port| format!("{port}/{}", flow.protocol));
+    let is_ingress = flow.reason.as_deref() == Some("policy_ingress");
+    let what = format!(
+        "{} {from} to {to} at {port}",
+        if is_ingress { "the ingress from" } else { "the egress from" }
+    );
+    match &flow.rule {
+        Some(rule) => (
+            format!("on node {node}, the rule \"{rule}\" of policy {policy} denies {what}"),
+            format!("remove that rule from policy {policy}, or narrow it"),
+        ),
+        None => (
+            format!("on node {node}, policy {policy} has no rule that allows {what}"),
+            format!(
+                "add one that allows {} {} at {port}",
+                if is_ingress { "from" } else { "to" },
+                if is_ingress { from } else { to }
+            ),
+        ),
+    }
+}

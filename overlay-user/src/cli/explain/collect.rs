@@ -1,0 +1,152 @@
+//! Sends the probes, and asks the nodes what they have seen of them.
+
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+
+use anyhow::Result;
+use tokio::time::sleep;
+
+use super::{
+    evidence::Evidence,
+    path::{Directory, Path},
+    probe::Prober,
+};
+use crate::{
+    api::{
+        client::{ClientError, segment},
+        types::{ConnectionList, ConnectionQuery, EndpointInfo, Ping, Problem},
+    },
+    cli::{agents::Agents, container::has_address, flows::Nodes, output::print_error},
+    kernel::traffic::Outcome,
+};
+
+/// How long the nodes record for one probe.
+const RECORDING: Duration = Duration::from_secs(15);
+/// How long, and how often, the events of a probe are waited for.
+const EVENT_POLLS: [Duration; 4] = [
+    Duration::from_millis(50),
+    Duration::from_millis(100),
+    Duration::from_millis(300),
+    Duration::from_millis(600),
+];
+/// The most probes to a service. A traffic policy or session affinity may keep a client from some backends.
+const MAX_PROBES: usize = 32;
+
+/// The evidence of the first probe that fails, or else of the last.
+pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path) -> Result<Evidence> {
+    let mut evidence =
+        Prober::with(agents, &path.from, async |client| probe_servers(agents, path, client).await).await?;
+    evidence.problems = problems(agents, &path.from.node).await?;
+    if evidence.client.outcome != Outcome::Replied {
+        evidence.detour =
+            evidence.client.frames.next_hop.as_ref().and_then(|mac| directory.detour(path, mac));
+        examine_server(agents, path, &mut evidence).await?;
+    }
+    Ok(evidence)
+}
+
+/// Repeats the probe until each backend has replied, because a single faulty one fails only some connections.
+async fn probe_servers(agents: &Agents, path: &Path, client: Prober<'_>) -> Result<Evidence> {
+    let mut nodes = Nodes::new(agents, true, None).await?;
+    nodes.keep(|node| node == path.from.node || path.servers.iter().any(|server| server.node == node));
+    if !path.is_balanced() {
+        return probe(agents, path, client, &mut nodes).await;
+    }
+    print_error(&format!("probing the {} backends of {}", path.servers.len(), path.to));
+    let (mut last, mut replied) = (Evidence::default(), BTreeSet::new());
+    for _ in 0..MAX_PROBES {
+        last = probe(agents, path, client, &mut nodes).await?;
+        if last.client.outcome != Outcome::Replied {
+            break;
+        }
+        replied.extend(last.server(path).map(|server| &server.id));
+        if replied.len() == path.servers.len() {
+            break;
+        }
+    }
+    Ok(Evidence { backends_reached: replied.len(), ..last })
+}
+
+async fn probe(agents: &Agents, path: &Path, client: Prober<'_>, nodes: &mut Nodes) -> Result<Evidence> {
+    // A node that does not respond would delay every later request.
+    let recording = nodes.record(RECORDING, true).await?;
+    nodes.keep(|node| recording.contains_key(node));
+    // Skips what they have seen so far.
+    nodes.flows(agents).await?;
+    let mut evidence =
+        Evidence { client: client.run(Some((path.address, path.probe))).await?, ..Evidence::default() };
+    for wait in EVENT_POLLS {
+        sleep(wait).await;
+        for flow in nodes.flows(agents).await?.into_iter().filter(|flow| path.has(flow)) {
+            evidence.flows.retain(|old| (&old.node, old.id) != (&flow.node, flow.id));
+            evidence.flows.push(flow);
+        }
+        if path.is_balanced() && evidence.backend.is_none() {
+            evidence.backend = selected_backend(agents, path, &evidence).await?;
+        }
+        if evidence.backend.is_some() {
+            evidence.flows.retain(|flow| [flow.source.ip, flow.destination.ip].contains(&evidence.backend));
+        }
+        evidence.unasked = unasked(path, nodes);
+        if evidence.is_complete(path) {
+            break;
+        }
+    }
+    evidence.flows.sort_by_key(|flow| flow.node != path.from.node);
+    Ok(evidence)
+}
+
+fn unasked(path: &Path, nodes: &Nodes) -> BTreeSet<String> {
+    let has_responded =
+        |name: &String| nodes.asked.iter().any(|node| node.name == *name && node.last.is_some());
+    path.servers.iter().map(|server| server.node.clone()).filter(|node| !has_responded(node)).collect()
+}
+
+/// The probe's backend. The client may have opened other connections to the service meanwhile.
+async fn selected_backend(agents: &Agents, path: &Path, evidence: &Evidence) -> Result<Option<IpAddr>> {
+    let port = evidence.client.source_port;
+    if let Some(flow) = evidence.flows.iter().find(|flow| flow.source.port == Some(port)) {
+        return Ok(flow.destination.ip);
+    }
+    // A flow has only its last source port.
+    let query = serde_urlencoded::to_string(ConnectionQuery {
+        service: path.service.as_ref().map(|service| service.id.clone()),
+        limit: Some(ConnectionQuery::MAX_LIMIT),
+        ..ConnectionQuery::default()
+    })?;
+    let list: ConnectionList = agents.home.get(&format!("/v1/connections?{query}")).await?;
+    let own = list.connections.into_iter().find(|connection| {
+        connection.source.port() == port
+            && Some(connection.destination.port()) == path.probe.port()
+            && has_address(&path.from, connection.source.ip())
+    });
+    Ok(own.map(|connection| connection.backend.ip()))
+}
+
+async fn problems(agents: &Agents, node: &str) -> Result<Vec<Problem>, ClientError> {
+    agents.of(node).get(&format!("/v1/nodes/{}/problems", segment(node))).await
+}
+
+/// Adds the state of the path to the server, and of its interface.
+async fn examine_server(agents: &Agents, path: &Path, evidence: &mut Evidence) -> Result<()> {
+    let Some(server): Option<&EndpointInfo> = evidence.server(path) else { return Ok(()) };
+    if server.local && evidence.client.frames.response.is_none() && evidence.dropped().is_none() {
+        let seen = Prober::with(agents, server, async |server| server.run(None).await);
+        evidence.is_server_down = seen.await.is_ok_and(|seen| !seen.is_up);
+    }
+    if server.node == path.from.node {
+        return Ok(());
+    }
+    // An agent knows no remote pod.
+    let target = if agents.kubernetes.is_some() { &server.node } else { &server.id };
+    match agents.home.get::<Ping>(&format!("/v1/ping/{}", segment(target))).await {
+        Ok(ping) => {
+            evidence.is_server_down |= ping.endpoint_down;
+            evidence.blocked_path = ping.problem;
+        }
+        Err(error) => evidence.is_withdrawn = matches!(error, ClientError::Refused { status: 404, .. }),
+    }
+    if !evidence.unasked.contains(&server.node) {
+        evidence.problems.extend(problems(agents, &server.node).await.unwrap_or_default());
+    }
+    Ok(())
+}

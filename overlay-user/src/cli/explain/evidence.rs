@@ -1,0 +1,77 @@
+//! What the client and the nodes have seen of a probe.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::{path::Path, probe::Observation};
+use crate::{
+    api::types::{EndpointInfo, Flow, FlowVerdict, Problem},
+    cli::container::has_address,
+    kernel::traffic::Probe,
+};
+
+/// The results of a probe.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) client: Observation,
+    /// The container that the client has sent it to in place of the server.
+    pub(super) detour: Option<String>,
+    /// The backend that was selected for it, if its service has several.
+    pub(super) backend: Option<IpAddr>,
+    /// How many backends of a service have replied to this probe or an earlier one.
+    pub(super) backends_reached: usize,
+    pub(super) is_server_down: bool,
+    /// Whether the server's endpoint has left the cluster since the probe was planned.
+    pub(super) is_withdrawn: bool,
+    /// The probe's flows.
+    pub(super) flows: Vec<Flow>,
+    /// The nodes on the path that could not be asked.
+    pub(super) unasked: BTreeSet<String>,
+    /// Why the server's node does not reply over VXLAN.
+    pub(super) blocked_path: Option<Problem>,
+    /// The problems of both nodes.
+    pub(super) problems: Vec<Problem>,
+}
+
+impl Evidence {
+    /// The endpoint that the probe was sent to.
+    pub(super) fn server<'p>(&self, path: &'p Path) -> Option<&'p EndpointInfo> {
+        let was_chosen = |server: &&EndpointInfo| {
+            self.backend.is_some_and(|ip| has_address(server, ip))
+                || self.flows.iter().any(|flow| flow.destination.endpoint.as_ref() == Some(&server.id))
+        };
+        path.servers
+            .iter()
+            .find(was_chosen)
+            .or_else(|| path.servers.first().filter(|_| path.service.is_none()))
+    }
+
+    pub(super) fn dropped(&self) -> Option<&Flow> {
+        self.flows.iter().find(|flow| flow.verdict == FlowVerdict::Dropped)
+    }
+
+    pub(super) fn is_delivered(&self, path: &Path) -> bool {
+        self.server(path).is_some_and(|server| self.flows.iter().any(|flow| flow.node == server.node))
+    }
+
+    /// Whether no further event can change the cause.
+    pub(super) fn is_complete(&self, path: &Path) -> bool {
+        let has_one_node = path.servers.is_empty()
+            || self.server(path).is_some_and(|server| self.unasked.contains(&server.node));
+        // A hairpinned connection has the VIP as its source, so none of its flows is the client's.
+        let is_hairpinned = self.backend.is_some_and(|ip| has_address(&path.from, ip));
+        is_hairpinned
+            || self.dropped().is_some()
+            || self.is_delivered(path)
+            || has_one_node && !self.flows.is_empty()
+    }
+
+    /// The probe as its server gets it, after a service has translated the port.
+    pub(super) fn translated(&self, probe: Probe) -> Probe {
+        let passed = self.flows.iter().find(|flow| flow.verdict != FlowVerdict::Dropped);
+        match (probe, passed.and_then(|flow| flow.destination.port)) {
+            (Probe::Tcp(_), Some(port)) => Probe::Tcp(port),
+            (Probe::Udp(_), Some(port)) => Probe::Udp(port),
+            _ => probe,
+        }
+    }
+}
