@@ -17,7 +17,8 @@ use crate::{
 
 /// It appends the result of each request to a file of its host, and finishes the current one when it is stopped.
 const CLIENT: &str = "trap exit TERM; while true; do \
-    if timeout 2 wget -qO- http://db >/dev/null; then echo ok; else echo failed; fi >>/log/requests; sleep 0.05; done";
+    if why=$(timeout 2 wget -O /dev/null http://db 2>&1); then echo ok; \
+    else echo failed $(date -u +%T) $(hostname -i) $why; fi >>/log/requests; sleep 0.05; done";
 
 /// Runs commands one by one. Returns the numbers of failed requests and of all.
 fn under_load(lab: &DockerLab, lines: &[String]) -> Result<[usize; 2]> {
@@ -29,16 +30,20 @@ fn under_load(lab: &DockerLab, lines: &[String]) -> Result<[usize; 2]> {
     };
     take()?;
     for line in lines {
+        let start = sh(lab.manager()?, "date -u +%T")?;
         sh(lab.manager()?, line)?;
         let tasks = [lab.wait_tasks("app", 2)?, lab.wait_tasks("db", 2)?].concat();
         let addresses: Vec<_> = tasks.iter().flat_map(|task| task.addresses.values().flatten()).collect();
+        eprintln!("{} {line}: {addresses:?}", start.trim());
         ensure!(
             addresses.iter().collect::<BTreeSet<_>>().len() == addresses.len(),
             "duplicates in {addresses:?}"
         );
     }
     let log = take()?;
-    let (failed, ok) = (log.matches("failed").count(), log.matches("ok").count());
+    let failures: Vec<_> = log.lines().filter(|line| line.starts_with("failed")).collect();
+    eprintln!("{failures:#?}");
+    let (failed, ok) = (failures.len(), log.lines().filter(|line| *line == "ok").count());
     ensure!(ok > 0, "there was no load");
     Ok([failed, failed + ok])
 }

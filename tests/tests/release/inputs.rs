@@ -3,7 +3,11 @@
 use std::{fs, path::PathBuf, process::Command};
 
 use anyhow::{Context as _, Result};
-use overlay_lab::{Process, registry};
+use overlay_lab::{
+    Process,
+    docker::{CONVERGE_TIMEOUT, until},
+    registry, run,
+};
 use overlay_tests::kubernetes::path_from_env;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -19,9 +23,13 @@ pub(crate) fn previous(name: &str) -> Result<String> {
     Ok(path_from_env("OVERLAY_PREVIOUS_DIR")?.join(name).display().to_string())
 }
 
-/// Starts the registry on a host. `env` is that command on the host.
-pub(crate) fn start_registry(mut env: Command, needs_login: bool) -> Result<Process> {
-    Process::spawn(registry::serve(&mut env, &path_from_env("OVERLAY_REGISTRY_DIR")?, needs_login)?)
+/// Starts the registry on a host, and waits until it listens. `env` returns that command on the host.
+pub(crate) fn start_registry(env: impl Fn() -> Result<Command>, needs_login: bool) -> Result<Process> {
+    let dir = path_from_env("OVERLAY_REGISTRY_DIR")?;
+    let server = Process::spawn(registry::serve(&mut env()?, &dir, needs_login)?)?;
+    let connect = format!(": </dev/tcp/{}", registry::ADDRESS.replace(':', "/"));
+    until("the registry listens", CONVERGE_TIMEOUT, || run(env()?.args(["bash", "-c", &connect])))?;
+    Ok(server)
 }
 
 /// The lines of a shell block under a heading, counted from 0.

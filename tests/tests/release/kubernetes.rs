@@ -23,7 +23,7 @@ pub(crate) fn bare(name: &str, options: Options, images: &[PathBuf]) -> Result<(
     lab.start_scheduler()?;
     lab.start_kubelets(&[&[lab.pod_image(ANSWER)?], images].concat())?;
     let registries =
-        lab.nodes.iter().map(|node| start_registry(node.command()?, false)).collect::<Result<_>>()?;
+        lab.nodes.iter().map(|node| start_registry(|| node.command(), false)).collect::<Result<_>>()?;
     until("the nodes have podCIDRs", SLOW, || {
         lab.get("serviceaccounts/default")?;
         let nodes = lab.items("/api/v1/nodes")?;

@@ -35,7 +35,7 @@ pub(crate) fn options(name: &str, hosts: u8) -> Result<LabOptions> {
 }
 
 pub(crate) fn registries(lab: &DockerLab, needs_login: bool) -> Result<Vec<Process>> {
-    lab.engines.iter().map(|engine| start_registry(engine.command("env"), needs_login)).collect()
+    lab.engines.iter().map(|engine| start_registry(|| Ok(engine.command("env")), needs_login)).collect()
 }
 
 /// Runs lines of the manual on a host, with the engine's own CLI.
