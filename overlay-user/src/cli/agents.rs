@@ -4,8 +4,8 @@ use anyhow::Result;
 
 use super::{args::Remote, kubernetes::Cluster};
 use crate::api::{
-    client::Client,
-    types::{EndpointInfo, ServiceInfo},
+    client::{Client, ClientError, segment},
+    types::{EndpointInfo, Problem, ServiceInfo},
 };
 
 pub(super) struct Agents {
@@ -26,6 +26,10 @@ impl Agents {
     /// The agent that takes the requests which name this node.
     pub(super) fn of(&self, node: &str) -> Client {
         self.kubernetes.as_ref().map_or_else(|| self.home.clone(), |cluster| cluster.agent(node))
+    }
+
+    pub(super) async fn problems(&self, node: &str) -> Result<Vec<Problem>, ClientError> {
+        self.of(node).get(&format!("/v1/nodes/{}/problems", segment(node))).await
     }
 
     /// The endpoints of all nodes. Through the API server they are Pods, and each counts as local.

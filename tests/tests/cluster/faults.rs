@@ -72,7 +72,10 @@ const OF_NEXT_HOPS: [Fault; 5] = [
 ];
 
 #[rustfmt::skip]
-const OF_OBJECTS: [Fault; 8] = [
+const OF_OBJECTS: [Fault; 11] = [
+    fault("no_reply", "delivered to web", ["h1: overlay service add loop --network blue --endpoint web; web: iptables -A INPUT -p tcp --syn -j DROP", "web loop 5432", "web: iptables -F; h1: overlay service delete loop; h1: overlay service add loop --network blue --endpoint db"]),
+    fault("no_listener", "nobody listens on 5432/tcp in web", ["h1: overlay service add own --network blue --endpoint web --port 1:5432", "web own 1", "h1: overlay service delete own; h1: overlay service add own --network blue --endpoint db --port 1:5432"]),
+    fault("no_listener", "nobody listens on 5432/tcp in web", ["h1: overlay service add both --network blue --endpoint web --endpoint db", "web both 5432", "h1: overlay service delete both; h1: overlay service add both --network blue --endpoint db"]),
     fault("no_listener", "nobody listens on 5433/tcp in db", ["h1: overlay service add typo --network blue --endpoint db --port 1:5433", "web typo 1", "h1: overlay service delete typo; h1: overlay service add typo --network blue --endpoint db --port 1:5432"]),
     fault("policy_ingress", "on node h2, policy p has no rule", ["h1: overlay policy add p --network blue --for endpoint:db --allow-from none", TO_DB, "h1: overlay policy add p --replace --network blue --for endpoint:db --allow-from 'endpoint:web 5432'"]),
     fault("policy_ingress", "the rule \"any 5000-6000\" of policy q", ["h1: overlay policy add q --network blue --for any --deny-from 'any 5000-6000'", TO_DB, "h1: overlay policy delete q"]),

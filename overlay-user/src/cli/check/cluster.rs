@@ -31,10 +31,8 @@ pub(super) async fn check(agents: &Agents, status: &Status) -> Result<Vec<Findin
 
 async fn check_peer(agents: &Agents, name: &str) -> Vec<Finding> {
     let (node, path) = (format!("node {name}"), format!("path to {name}"));
-    let routes = [format!("/v1/nodes/{}/problems", segment(name)), format!("/v1/ping/{}", segment(name))];
-    let peer = agents.of(name);
-    let (problems, ping) =
-        tokio::join!(peer.get::<Vec<Problem>>(&routes[0]), agents.home.get::<Ping>(&routes[1]));
+    let route = format!("/v1/ping/{}", segment(name));
+    let (problems, ping) = tokio::join!(agents.problems(name), agents.home.get::<Ping>(&route));
     let mut findings = match problems {
         Ok(problems) => of_problems(&node, &problems),
         // The engine or the node's version cannot tell.

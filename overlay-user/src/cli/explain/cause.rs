@@ -174,12 +174,13 @@ fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Cause {
             format!("set it up in {who} with `ip link set DEVICE up`, or restart that container"),
         )
     };
+    let has_left = !evidence.flows.is_empty() || evidence.is_delivered(path);
     match evidence.client.outcome {
         _ if !evidence.client.is_up => down(from),
         _ if evidence.is_server_down => down(to),
         Outcome::NoRoute => no_route(path),
-        Outcome::Unreachable if evidence.flows.is_empty() => no_route(path),
-        Outcome::Filtered | Outcome::Silent | Outcome::Refused if evidence.flows.is_empty() => {
+        Outcome::Unreachable if !has_left => no_route(path),
+        Outcome::Filtered | Outcome::Silent | Outcome::Refused if !has_left => {
             let message = format!(
                 "the probe did not leave {from} through its interface in network {}",
                 label(&path.network)

@@ -1,6 +1,6 @@
 //! Sends the probes, and asks the nodes what they have seen of them.
 
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use anyhow::Result;
 use tokio::time::sleep;
@@ -13,7 +13,7 @@ use super::{
 use crate::{
     api::{
         client::{ClientError, segment},
-        types::{ConnectionList, ConnectionQuery, EndpointInfo, Ping, Problem},
+        types::{ConnectionList, ConnectionQuery, EndpointInfo, Ping},
     },
     cli::{agents::Agents, container::has_address, flows::Nodes, output::print_error},
     kernel::traffic::Outcome,
@@ -35,7 +35,7 @@ const MAX_PROBES: usize = 32;
 pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path) -> Result<Evidence> {
     let mut evidence =
         Prober::with(agents, &path.from, async |client| probe_servers(agents, path, client).await).await?;
-    evidence.problems = problems(agents, &path.from.node).await?;
+    evidence.problems = agents.problems(&path.from.node).await?;
     if evidence.client.outcome != Outcome::Replied {
         evidence.detour =
             evidence.client.frames.next_hop.as_ref().and_then(|mac| directory.detour(path, mac));
@@ -74,17 +74,22 @@ async fn probe(agents: &Agents, path: &Path, client: Prober<'_>, nodes: &mut Nod
     nodes.flows(agents).await?;
     let mut evidence =
         Evidence { client: client.run(Some((path.address, path.probe))).await?, ..Evidence::default() };
-    for wait in EVENT_POLLS {
+    for (poll, wait) in EVENT_POLLS.into_iter().enumerate() {
         sleep(wait).await;
         for flow in nodes.flows(agents).await?.into_iter().filter(|flow| path.has(flow)) {
             evidence.flows.retain(|old| (&old.node, old.id) != (&flow.node, flow.id));
             evidence.flows.push(flow);
         }
-        if path.is_balanced() && evidence.backend.is_none() {
-            evidence.backend = selected_backend(agents, path, &evidence).await?;
+        if (path.is_balanced() || path.may_hairpin()) && evidence.backend.is_none() {
+            let port = evidence.client.source_port;
+            evidence.backend = match evidence.flows.iter().find(|flow| flow.source.port == Some(port)) {
+                Some(flow) => flow.destination.ip.zip(flow.destination.port).map(SocketAddr::from),
+                None if poll == 0 => tracked_backend(agents, path, port).await?,
+                None => None,
+            };
         }
-        if evidence.backend.is_some() {
-            evidence.flows.retain(|flow| [flow.source.ip, flow.destination.ip].contains(&evidence.backend));
+        if let Some(backend) = evidence.backend {
+            evidence.flows.retain(|flow| [flow.source.ip, flow.destination.ip].contains(&Some(backend.ip())));
         }
         evidence.unasked = unasked(path, nodes);
         if evidence.is_complete(path) {
@@ -101,13 +106,9 @@ fn unasked(path: &Path, nodes: &Nodes) -> BTreeSet<String> {
     path.servers.iter().map(|server| server.node.clone()).filter(|node| !has_responded(node)).collect()
 }
 
-/// The probe's backend. The client may have opened other connections to the service meanwhile.
-async fn selected_backend(agents: &Agents, path: &Path, evidence: &Evidence) -> Result<Option<IpAddr>> {
-    let port = evidence.client.source_port;
-    if let Some(flow) = evidence.flows.iter().find(|flow| flow.source.port == Some(port)) {
-        return Ok(flow.destination.ip);
-    }
-    // A flow has only its last source port.
+/// The probe's backend in the connection table. A flow has only its last source port, and the client may have opened other
+/// connections to the service meanwhile.
+async fn tracked_backend(agents: &Agents, path: &Path, port: u16) -> Result<Option<SocketAddr>> {
     let query = serde_urlencoded::to_string(ConnectionQuery {
         service: path.service.as_ref().map(|service| service.id.clone()),
         limit: Some(ConnectionQuery::MAX_LIMIT),
@@ -119,11 +120,7 @@ async fn selected_backend(agents: &Agents, path: &Path, evidence: &Evidence) -> 
             && Some(connection.destination.port()) == path.probe.port()
             && has_address(&path.from, connection.source.ip())
     });
-    Ok(own.map(|connection| connection.backend.ip()))
-}
-
-async fn problems(agents: &Agents, node: &str) -> Result<Vec<Problem>, ClientError> {
-    agents.of(node).get(&format!("/v1/nodes/{}/problems", segment(node))).await
+    Ok(own.map(|connection| connection.backend))
 }
 
 /// Adds the state of the path to the server, and of its interface.
@@ -146,7 +143,7 @@ async fn examine_server(agents: &Agents, path: &Path, evidence: &mut Evidence) -
         Err(error) => evidence.is_withdrawn = matches!(error, ClientError::Refused { status: 404, .. }),
     }
     if !evidence.unasked.contains(&server.node) {
-        evidence.problems.extend(problems(agents, &server.node).await.unwrap_or_default());
+        evidence.problems.extend(agents.problems(&server.node).await.unwrap_or_default());
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! What the client and the nodes have seen of a probe.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use super::{path::Path, probe::Observation};
 use crate::{
@@ -15,8 +15,8 @@ pub(super) struct Evidence {
     pub(super) client: Observation,
     /// The container that the client has sent it to in place of the server.
     pub(super) detour: Option<String>,
-    /// The backend that was selected for it, if its service has several.
-    pub(super) backend: Option<IpAddr>,
+    /// The backend that was selected for it, if its service has several or the client is one.
+    pub(super) backend: Option<SocketAddr>,
     /// How many backends of a service have replied to this probe or an earlier one.
     pub(super) backends_reached: usize,
     pub(super) is_server_down: bool,
@@ -36,7 +36,7 @@ impl Evidence {
     /// The endpoint that the probe was sent to.
     pub(super) fn server<'p>(&self, path: &'p Path) -> Option<&'p EndpointInfo> {
         let was_chosen = |server: &&EndpointInfo| {
-            self.backend.is_some_and(|ip| has_address(server, ip))
+            self.backend.is_some_and(|backend| has_address(server, backend.ip()))
                 || self.flows.iter().any(|flow| flow.destination.endpoint.as_ref() == Some(&server.id))
         };
         path.servers
@@ -50,25 +50,23 @@ impl Evidence {
     }
 
     pub(super) fn is_delivered(&self, path: &Path) -> bool {
-        self.server(path).is_some_and(|server| self.flows.iter().any(|flow| flow.node == server.node))
+        // A hairpinned connection has no flow.
+        self.backend.is_some_and(|backend| has_address(&path.from, backend.ip()))
+            || self.server(path).is_some_and(|server| self.flows.iter().any(|flow| flow.node == server.node))
     }
 
     /// Whether no further event can change the cause.
     pub(super) fn is_complete(&self, path: &Path) -> bool {
         let has_one_node = path.servers.is_empty()
             || self.server(path).is_some_and(|server| self.unasked.contains(&server.node));
-        // A hairpinned connection has the VIP as its source, so none of its flows is the client's.
-        let is_hairpinned = self.backend.is_some_and(|ip| has_address(&path.from, ip));
-        is_hairpinned
-            || self.dropped().is_some()
-            || self.is_delivered(path)
-            || has_one_node && !self.flows.is_empty()
+        self.dropped().is_some() || self.is_delivered(path) || has_one_node && !self.flows.is_empty()
     }
 
     /// The probe as its server gets it, after a service has translated the port.
     pub(super) fn translated(&self, probe: Probe) -> Probe {
         let passed = self.flows.iter().find(|flow| flow.verdict != FlowVerdict::Dropped);
-        match (probe, passed.and_then(|flow| flow.destination.port)) {
+        let port = self.backend.map(|backend| backend.port()).or_else(|| passed?.destination.port);
+        match (probe, port) {
             (Probe::Tcp(_), Some(port)) => Probe::Tcp(port),
             (Probe::Udp(_), Some(port)) => Probe::Udp(port),
             _ => probe,

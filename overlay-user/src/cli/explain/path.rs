@@ -173,6 +173,11 @@ impl Path {
         self.servers.len() > 1 && self.probe != Probe::Echo
     }
 
+    /// Whether the client is a backend of the service that it probes.
+    pub(super) fn may_hairpin(&self) -> bool {
+        self.service.is_some() && self.servers.iter().any(|server| server.id == self.from.id)
+    }
+
     /// Whether a flow is the probe's, or that of a packet which the probe depends on.
     pub(super) fn has(&self, flow: &Flow) -> bool {
         let is_client = |endpoint: &Option<String>, ip: Option<IpAddr>| {
