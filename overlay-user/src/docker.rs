@@ -28,6 +28,7 @@ pub(crate) mod options;
 mod plugin;
 mod policy_labels;
 mod publish_label;
+mod reallocate;
 mod saved_node;
 mod server;
 mod services;

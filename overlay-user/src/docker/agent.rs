@@ -16,8 +16,7 @@ use crate::api::{
 };
 
 /// Timeout for requests that an engine is waiting on. It is longer than the engine's call, which times out first and
-/// reports that. An agent can be slow to start on a busy host, and if the driver fails to create a network, the swarm
-/// retries only after a leader change; until then no task on the network starts.
+/// reports that. An agent can be slow to start on a busy host.
 const BLOCKING_TIMEOUT: Duration = CALL_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// Interval between attempts to reach an agent that is not running.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -45,8 +45,14 @@ pub(super) enum Scope {
 
 /// An error for the engine: one sentence, with the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct DriverError(pub(super) String);
+pub(super) enum DriverError {
+    /// The request cannot be carried out.
+    #[error("{0}")]
+    Refused(String),
+    /// The agent does not respond, so the same request may succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+}
 
 type DriverResult<T> = Result<T, DriverError>;
 
@@ -66,6 +72,8 @@ pub(super) struct Driver<A> {
     data_path: Mutex<Option<IpAddr>>,
     /// Signalled when there are new names or problems to report.
     changed: Notify,
+    /// Signalled when a request fails because the agent is unavailable.
+    outage: Notify,
 }
 
 impl<A: AgentApi> Driver<A> {
@@ -80,6 +88,7 @@ impl<A: AgentApi> Driver<A> {
             running: Mutex::default(),
             data_path: Mutex::default(),
             changed: Notify::new(),
+            outage: Notify::new(),
         }
     }
 
@@ -99,6 +108,18 @@ impl<A: AgentApi> Driver<A> {
     /// Waits until there are new names or problems to report.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    /// Records that the engine got this error.
+    pub(super) fn record_error(&self, error: &DriverError) {
+        if matches!(error, DriverError::Unavailable(_)) {
+            self.outage.notify_one();
+        }
+    }
+
+    /// Waits until a request has failed because the agent was unavailable.
+    pub(super) async fn outage(&self) {
+        self.outage.notified().await;
     }
 
     /// The driver's capabilities.
@@ -165,7 +186,7 @@ impl<A: AgentApi> Driver<A> {
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Content)) -> DriverResult<()> {
         self.lock().change(change).map_err(|error| {
-            DriverError(format!(
+            DriverError::Refused(format!(
                 "cannot save the driver's state: {error}; free space in the state directory or make it writable"
             ))
         })
@@ -188,7 +209,10 @@ impl<A: AgentApi> Driver<A> {
 }
 
 pub(super) fn driver_error(error: AgentError) -> DriverError {
-    DriverError(error.to_string())
+    match error {
+        AgentError::Missing(why) | AgentError::Refused(why) => DriverError::Refused(why),
+        AgentError::Unavailable(why) => DriverError::Unavailable(why),
+    }
 }
 
 /// Treats "not found" as a successful deletion.

@@ -1,5 +1,6 @@
 //! The client for the local Docker engine's API. Never used from inside a driver call.
 
+mod allocator;
 mod membership;
 mod plugins;
 mod specs;

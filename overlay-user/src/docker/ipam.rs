@@ -103,7 +103,7 @@ impl<A: AgentApi> Driver<A> {
         if let (Some(range), Some(pool)) = (range, pool)
             && !pool.contains(&range)
         {
-            return Err(DriverError(format!(
+            return Err(DriverError::Refused(format!(
                 "--ip-range {range} is not within {pool}; choose a range inside it"
             )));
         }
@@ -115,7 +115,9 @@ impl<A: AgentApi> Driver<A> {
             }
             (Scope::Cluster, None) => {
                 let pool = pool.ok_or_else(|| {
-                    DriverError("no cluster network is named; name one: --ipam-opt network=NAME".into())
+                    DriverError::Refused(
+                        "no cluster network is named; name one: --ipam-opt network=NAME".into(),
+                    )
                 })?;
                 PoolId { owner: self.network_with(pool).await?, pool, range }
             }
@@ -140,7 +142,7 @@ impl<A: AgentApi> Driver<A> {
             Ok(network) => network,
             Err(AgentError::Missing(_)) => {
                 return pool.ok_or_else(|| {
-                    DriverError(format!(
+                    DriverError::Refused(format!(
                         "there is no network {} in the cluster yet; give it a subnet, such as --subnet 10.1.0.0/24",
                         quoted(name)
                     ))
@@ -160,7 +162,7 @@ impl<A: AgentApi> Driver<A> {
                 (None, false) => "IPv4 subnet".to_owned(),
             };
             let shown = quoted(name);
-            DriverError(format!(
+            DriverError::Refused(format!(
                 "network {shown} of the cluster has no {requested}; its subnets are {}",
                 list(&subnets)
             ))
@@ -180,7 +182,7 @@ impl<A: AgentApi> Driver<A> {
         match (found.next(), found.next()) {
             (Some(only), None) => Ok(only.name),
             (None, _) => Ok(String::new()),
-            (Some(one), Some(other)) => Err(DriverError(format!(
+            (Some(one), Some(other)) => Err(DriverError::Refused(format!(
                 "{pool} belongs to both networks {} and {}; choose one: --ipam-opt network=NAME",
                 quoted(&one.name),
                 quoted(&other.name)
@@ -196,9 +198,9 @@ impl<A: AgentApi> Driver<A> {
         let ip = match (request.address.as_str(), is_gateway) {
             ("", true) => self.gateway_of(&id).await?,
             ("", false) => self.free_address(&id).await?,
-            (given, _) => {
-                given.parse().map_err(|_| DriverError(format!("{} is not a valid address", quoted(given))))?
-            }
+            (given, _) => given
+                .parse()
+                .map_err(|_| DriverError::Refused(format!("{} is not a valid address", quoted(given))))?,
         };
         let subnet = if id.pool.contains(&ip) {
             Some(id.pool)
@@ -207,8 +209,9 @@ impl<A: AgentApi> Driver<A> {
         } else {
             None
         };
-        let subnet = subnet
-            .ok_or_else(|| DriverError(format!("{ip} lies outside {}; choose an address in it", id.pool)))?;
+        let subnet = subnet.ok_or_else(|| {
+            DriverError::Refused(format!("{ip} lies outside {}; choose an address in it", id.pool))
+        })?;
         if self.scope() == Scope::Swarm {
             self.update(|content| content.allocations.request(id.pool, &id.owner, ip, is_allocator))?;
         }
@@ -283,21 +286,22 @@ fn prefix(text: &str) -> Result<Option<IpNet>, DriverError> {
     if text.is_empty() {
         return Ok(None);
     }
-    let wrong = || DriverError(format!("{} is not a valid subnet; write it like 10.1.0.0/24", quoted(text)));
+    let wrong =
+        || DriverError::Refused(format!("{} is not a valid subnet; write it like 10.1.0.0/24", quoted(text)));
     let pool: IpNet = text.parse().map_err(|_| wrong())?;
     Ok(Some(pool.trunc()))
 }
 
 fn no_pool() -> DriverError {
-    DriverError("the network has no subnet; give it one, such as --subnet 10.1.0.0/24".into())
+    DriverError::Refused("the network has no subnet; give it one, such as --subnet 10.1.0.0/24".into())
 }
 
 fn unknown_pool(id: &str) -> DriverError {
-    DriverError(format!("{} is not a pool of this driver; create the network again", quoted(id)))
+    DriverError::Refused(format!("{} is not a pool of this driver; create the network again", quoted(id)))
 }
 
 fn exhausted(pool: IpNet) -> DriverError {
-    DriverError(format!(
+    DriverError::Refused(format!(
         "{pool} has no free address; remove containers, or use a network with a larger subnet"
     ))
 }
@@ -310,14 +314,14 @@ fn new_owner_id() -> Result<String, DriverError> {
 fn random<const LENGTH: usize>() -> Result<[u8; LENGTH], DriverError> {
     let mut bytes = [0; LENGTH];
     getrandom(&mut bytes, GetRandomFlags::empty())
-        .map_err(|errno| DriverError(format!("cannot get random bytes from the kernel: {errno}")))?;
+        .map_err(|errno| DriverError::Refused(format!("cannot get random bytes from the kernel: {errno}")))?;
     Ok(bytes)
 }
 
 /// A random address in a prefix.
 fn random_of(pool: ipnet::Ipv6Net) -> Result<Ipv6Addr, DriverError> {
     if 128 - pool.prefix_len() < MIN_RANDOM_BITS {
-        return Err(DriverError(format!(
+        return Err(DriverError::Refused(format!(
             "{pool} is too small: every host of a swarm chooses IPv6 addresses for itself; use a /64"
         )));
     }
@@ -347,7 +351,7 @@ mod tests {
         assert_eq!(addresses.len(), 1000);
         assert!(addresses.iter().all(|ip| pool.contains(ip)));
         let small: ipnet::Ipv6Net = "fd00:1::/96".parse().expect("a prefix");
-        assert!(random_of(small).expect_err("too small").0.contains("/64"));
+        assert!(random_of(small).expect_err("too small").to_string().contains("/64"));
     }
 
     #[test]

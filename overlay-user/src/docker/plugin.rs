@@ -25,7 +25,7 @@ use super::{
     key::KEY_PORT,
     leadership,
     log::Log,
-    managers, names,
+    managers, names, reallocate,
     saved_node::SavedNode,
     server, services,
     store::Store,
@@ -119,6 +119,7 @@ async fn serve(
     tokio::spawn(services::run(engine.clone(), Arc::clone(&driver)));
     tokio::spawn(leadership::run(engine.clone(), Arc::clone(&driver)));
     tokio::spawn(managers::run(engine.clone(), Arc::clone(&driver)));
+    tokio::spawn(reallocate::run(engine.clone(), Arc::clone(&driver)));
     let mut watcher = SwarmWatcher {
         paths: paths.clone(),
         settings: settings.clone(),

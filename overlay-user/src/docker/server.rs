@@ -154,15 +154,18 @@ where
             Ok(request) => request,
             Err(error) => return refused(&format!("the driver cannot parse the engine's request: {error}")),
         };
-        match tokio::time::timeout(CALL_TIMEOUT, tokio::spawn(work(driver, request))).await {
-            Ok(Ok(Ok(response))) => json(&response),
-            Ok(Ok(Err(error))) => {
-                tracing::warn!("refused: {error}");
-                refused(&error.to_string())
-            }
-            Ok(Err(error)) => refused(&format!("the driver failed: {error}; see its log")),
-            Err(_) => refused("the agent takes too long; see `overlay status`, and try again"),
-        }
+        let task = tokio::spawn(work(Arc::clone(&driver), request));
+        let error = match tokio::time::timeout(CALL_TIMEOUT, task).await {
+            Ok(Ok(Ok(response))) => return json(&response),
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(error)) => DriverError::Refused(format!("the driver failed: {error}; see its log")),
+            Err(_) => DriverError::Unavailable(
+                "the agent takes too long; see `overlay status`, and try again".into(),
+            ),
+        };
+        tracing::warn!("refused: {error}");
+        driver.record_error(&error);
+        refused(&error.to_string())
     })
 }
 

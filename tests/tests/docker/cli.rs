@@ -11,6 +11,11 @@ use serde_json::Value;
 
 use crate::scenario::plugin;
 
+/// The agent's command line, as the plugin starts it.
+pub(crate) const AGENT: &str = "^overlay agent ";
+/// The plugin's own command line.
+pub(crate) const PLUGIN: &str = "^/overlay docker plugin";
+
 /// Whether the driver under test is ours. If not, reports `test` as skipped.
 pub(crate) fn is_ours(test: &str) -> bool {
     if plugin().is_none() {

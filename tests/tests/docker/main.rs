@@ -39,6 +39,7 @@ mod scenario;
 mod serve;
 mod services;
 mod settings;
+mod slow_agent;
 mod standalone;
 mod steady;
 mod tables;

@@ -8,14 +8,9 @@ use overlay_lab::{
 use serde_json::Value;
 
 use crate::{
-    cli::{kill, overlay, process, rows, text},
+    cli::{AGENT, PLUGIN, kill, overlay, process, rows, text},
     steady::Steady,
 };
-
-/// The agent's command line, as the plugin starts it.
-const AGENT: &str = "^overlay agent ";
-/// The plugin's own command line.
-const PLUGIN: &str = "^/overlay docker plugin";
 
 /// Kills the agent and then the plugin. Each must be restarted with the same endpoints.
 pub(crate) fn crash_and_recover(lab: &DockerLab, steady: &Steady) -> Result<()> {

@@ -23,13 +23,14 @@ const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
-const CI_DOCKER: [&str; 7] = [
+const CI_DOCKER: [&str; 8] = [
     "differential::",
     "machine::",
     "plugin::",
     "policy::the_suggested",
     "restart::",
     "services::",
+    "slow_agent::",
     "three_commands::",
 ];
 /// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
@@ -106,7 +107,7 @@ impl Selection {
     pub(super) fn omitted(self, tier: Tier) -> Option<(&'static str, &'static str)> {
         match (self, tier) {
             (Self::Rest, Tier::Docker) => {
-                Some(("docker: all but seven modules", "too slow for CI; run `cargo xtask test docker`"))
+                Some(("docker: all but eight modules", "too slow for CI; run `cargo xtask test docker`"))
             }
             (Self::Rest, Tier::Sim) => {
                 Some(("sim: 900 of 1000 clusters", "too slow for CI; run `cargo xtask test sim`"))

@@ -38,7 +38,9 @@ impl<A: AgentApi> Driver<A> {
         let known = self.read(|content| content.networks.get(&request.network_id).cloned());
         let network = known.ok_or_else(|| {
             let shown = quoted(&request.network_id);
-            DriverError(format!("network {shown} is not known on this host; remove it and create it again"))
+            DriverError::Refused(format!(
+                "network {shown} is not known on this host; remove it and create it again"
+            ))
         })?;
         // An endpoint awaiting deletion may still have this address.
         self.delete_pending().await;
@@ -84,11 +86,10 @@ impl<A: AgentApi> Driver<A> {
     /// Adds the likely cause to an IPv6 address conflict.
     fn explain(&self, error: DriverError, interface: &Interface) -> DriverError {
         let ip = interface.address_ipv6.split('/').next().filter(|ip| !ip.is_empty());
-        if self.scope == Scope::Swarm && ip.is_some_and(|ip| error.0.contains(ip)) {
-            return DriverError(format!(
-                "{}: each swarm host allocates IPv6 addresses on its own, and Docker's default IPAM picks the same ones; \
-                 create the network with --ipam-driver and the name of this plugin",
-                error.0
+        if self.scope == Scope::Swarm && ip.is_some_and(|ip| error.to_string().contains(ip)) {
+            return DriverError::Refused(format!(
+                "{error}: each swarm host allocates IPv6 addresses on its own, and Docker's default IPAM picks the same ones; \
+                 create the network with --ipam-driver and the name of this plugin"
             ));
         }
         error
@@ -100,7 +101,7 @@ impl<A: AgentApi> Driver<A> {
         let why = match self.agent.add_endpoint(add).await {
             Ok(created) => return Ok(created),
             Err(AgentError::Missing(why) | AgentError::Refused(why)) => why,
-            Err(AgentError::Unavailable(why)) => return Err(DriverError(why)),
+            Err(AgentError::Unavailable(why)) => return Err(DriverError::Unavailable(why)),
         };
         if let Err(AgentError::Missing(_)) = self.agent.network(&add.network).await {
             self.ensure(&network.create).await?;
@@ -108,7 +109,7 @@ impl<A: AgentApi> Driver<A> {
             self.agent.delete_endpoint(&stale).await.or_else(missing_is_done).map_err(driver_error)?;
             self.update(|content| content.endpoints.retain(|_, known| known.id != stale))?;
         } else if self.scope == Scope::Cluster {
-            return Err(DriverError(why));
+            return Err(DriverError::Refused(why));
         }
         let allocated = self.scope == Scope::Swarm;
         if allocated {
@@ -138,7 +139,7 @@ impl<A: AgentApi> Driver<A> {
             Some((endpoint, network))
         });
         let (endpoint, network) = found.ok_or_else(|| {
-            DriverError(format!(
+            DriverError::Refused(format!(
                 "endpoint {} is not known on this host; start the container again",
                 quoted(&request.endpoint_id)
             ))

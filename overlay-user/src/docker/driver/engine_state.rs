@@ -66,7 +66,7 @@ impl<A: AgentApi> Driver<A> {
         }
         let owner = known.borrow().as_ref().and_then(|known| known.networks.get(&vni).cloned());
         owner.map_or(Ok(()), |owner| {
-            Err(DriverError(format!(
+            Err(DriverError::Refused(format!(
                 "VNI {vni} belongs to network {} of Docker's overlay driver; choose another, or leave out the option",
                 quoted(&owner)
             )))

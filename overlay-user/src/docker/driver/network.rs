@@ -59,7 +59,7 @@ impl<A: AgentApi> Driver<A> {
     ) -> DriverResult<Options> {
         let read = |request: &AllocateNetwork| {
             let texts = request.options.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            Options::read(texts).map_err(|refusal| DriverError(refusal.message))
+            Options::read(texts).map_err(|refusal| DriverError::Refused(refusal.message))
         };
         swarm::normalize_encrypted(&mut request.options);
         let is_encrypted = read(request)?.encrypted.unwrap_or(self.encrypts_by_default);
@@ -106,14 +106,14 @@ impl<A: AgentApi> Driver<A> {
     /// Sets up a network that local containers are about to join.
     pub(in crate::docker) async fn create_network(&self, mut request: CreateNetwork) -> DriverResult<()> {
         let options = Options::from_network_options(&request.options)
-            .map_err(|refusal| DriverError(refusal.message))?;
+            .map_err(|refusal| DriverError::Refused(refusal.message))?;
         if self.scope == Scope::Swarm {
             self.remove_local_pools(&mut request).await?;
         }
         let mut pools = request.ipv4_data.iter().chain(&request.ipv6_data);
         let is_ipv6_requested = request.options.get(ENABLE_IPV6).is_some_and(|enabled| *enabled == true);
         if self.scope == Scope::Cluster && is_ipv6_requested && !pools.any(|pool| pool.pool.contains(':')) {
-            return Err(DriverError(
+            return Err(DriverError::Refused(
                 "--ipv6 requires an IPv6 subnet; add one, such as --subnet fd00:1::/64".into(),
             ));
         }
@@ -121,7 +121,7 @@ impl<A: AgentApi> Driver<A> {
             (Scope::Swarm, _) => &request.network_id,
             (Scope::Cluster, Some(name)) => name,
             (Scope::Cluster, None) => {
-                return Err(DriverError(
+                return Err(DriverError::Refused(
                     "no cluster network is named; use the same name on every host: -o network=NAME".into(),
                 ));
             }
@@ -129,14 +129,14 @@ impl<A: AgentApi> Driver<A> {
         let is_foreign = |pool: &Pool| pool.address_space != ADDRESS_SPACE;
         if self.scope == Scope::Cluster && request.ipv4_data.iter().chain(&request.ipv6_data).any(is_foreign)
         {
-            return Err(DriverError(format!(
+            return Err(DriverError::Refused(format!(
                 "network {0} must get its addresses from the cluster; add --ipam-driver with the name of this driver, and --ipam-opt network={name}",
                 quoted(name)
             )));
         }
         if self.scope == Scope::Swarm && options.vni.is_none() {
             // Each host would pick a different VNI.
-            return Err(DriverError(
+            return Err(DriverError::Refused(
                 "the swarm's manager gave this network no VNI; enable the plugin on all managers, and create it again".into(),
             ));
         }
@@ -176,7 +176,7 @@ impl<A: AgentApi> Driver<A> {
                 // Another node may have created it meanwhile.
                 Err(AgentError::Refused(why)) => match self.agent.network(&create.name).await {
                     Ok(existing) => check_compatible(&existing, create),
-                    Err(_) => Err(DriverError(why)),
+                    Err(_) => Err(DriverError::Refused(why)),
                 },
                 Err(error) => Err(driver_error(error)),
             },
@@ -196,7 +196,7 @@ pub(in crate::docker) fn network_of(
     let subnets: Vec<String> =
         pools().map(|pool| pool.pool.clone()).filter(|pool| !pool.is_empty()).collect();
     if subnets.is_empty() {
-        return Err(DriverError(
+        return Err(DriverError::Refused(
             "the network has no subnet; give it one, such as --subnet 10.1.0.0/24".into(),
         ));
     }
@@ -223,7 +223,7 @@ fn check_compatible(existing: &NetworkInfo, desired: &NetworkCreate) -> DriverRe
     let read = |ips: &[String]| -> Vec<IpAddr> { ips.iter().filter_map(|ip| ip.parse().ok()).collect() };
     let (known, request) = (read(&existing.gateways), read(&desired.gateways));
     if desired.egress && !(existing.egress && request.iter().all(|gateway| known.contains(gateway))) {
-        return Err(DriverError(format!(
+        return Err(DriverError::Refused(format!(
             "network {} of the cluster has no egress through {}; leave out -o egress, or delete it and create it again",
             quoted(&existing.name),
             list(&request)
@@ -236,7 +236,7 @@ fn check_compatible(existing: &NetworkInfo, desired: &NetworkCreate) -> DriverRe
     {
         return Ok(existing.clone());
     }
-    Err(DriverError(format!(
+    Err(DriverError::Refused(format!(
         "network {} of the cluster has VNI {}, {} and {}; use the same settings, or choose another name",
         quoted(&existing.name),
         existing.vni,

@@ -20,7 +20,7 @@ impl<A: AgentApi> Driver<A> {
     /// there are no ports.
     pub(in crate::docker) async fn publish(&self, request: Connectivity) -> DriverResult<()> {
         let endpoint = self.endpoint_of(&request).ok_or_else(|| {
-            DriverError(format!(
+            DriverError::Refused(format!(
                 "endpoint {} is not known on this host; start the container again",
                 quoted(&request.endpoint_id)
             ))
@@ -51,7 +51,7 @@ fn port(request: &PortBinding) -> DriverResult<PortPublish> {
         17 => Protocol::Udp,
         132 => Protocol::Sctp,
         other => {
-            return Err(DriverError(format!(
+            return Err(DriverError::Refused(format!(
                 "port {} uses protocol {other}, which cannot be published; use TCP, UDP or SCTP",
                 request.port
             )));

@@ -49,8 +49,10 @@ impl<A: AgentApi> Driver<A> {
     /// Records why a network was refused, or that it was not.
     pub(super) fn set_refusal(&self, network: String, error: Option<&DriverError>) {
         match error {
-            Some(error) => self.lock_problems().refused.insert(network, (error.0.clone(), Instant::now())),
-            None => self.lock_problems().refused.remove(&network),
+            Some(DriverError::Refused(why)) => {
+                self.lock_problems().refused.insert(network, (why.clone(), Instant::now()))
+            }
+            Some(DriverError::Unavailable(_)) | None => self.lock_problems().refused.remove(&network),
         };
         self.changed.notify_one();
     }

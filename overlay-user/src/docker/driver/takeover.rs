@@ -25,7 +25,7 @@ impl<A: AgentApi> Driver<A> {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         while let Some(conflict) = self.conflict(add).await.map_err(driver_error)? {
             if Instant::now() >= deadline {
-                return Err(DriverError(format!(
+                return Err(DriverError::Refused(format!(
                     "{conflict}; use another address, or if the swarm chose it, restart Docker on the leader"
                 )));
             }

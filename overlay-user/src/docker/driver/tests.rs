@@ -72,7 +72,7 @@ async fn a_swarm_network_is_created_once_and_returns_its_vni() {
     assert_eq!(fake.state().networks[0].gateways, ["10.1.0.1"]);
     driver.create_network(vni("1048700")).await.expect("same VNI");
     let other = driver.create_network(vni("7")).await.expect_err("different VNI");
-    assert!(other.0.contains("VNI 1048700"), "{other}");
+    assert!(other.to_string().contains("VNI 1048700"), "{other}");
     driver.free_network(NetworkRequest { network_id: "n1".into() }).await.expect("deleted");
     driver.free_network(NetworkRequest { network_id: "n1".into() }).await.expect("deleted already");
     assert!(fake.state().networks.is_empty());
@@ -98,7 +98,7 @@ async fn endpoint_create_join_and_delete_are_idempotent() {
         again.delete_endpoint(of("e1")).await.expect("deleted");
     }
     assert!(fake.state().endpoints.is_empty());
-    assert!(again.join(&of("e1")).expect_err("it is gone").0.contains("start the container again"));
+    assert!(again.join(&of("e1")).expect_err("it is gone").to_string().contains("start the container again"));
 }
 
 #[tokio::test]
@@ -176,10 +176,10 @@ async fn a_running_container_keeps_its_address() {
     driver.create_endpoint(endpoint("e1", "10.1.0.3/24")).await.expect("made");
     let refused =
         driver.create_endpoint(endpoint("e2", "10.1.0.3/24")).await.expect_err("container state unknown");
-    assert!(refused.0.contains("taken"), "{refused}");
+    assert!(refused.to_string().contains("taken"), "{refused}");
     driver.set_running(["e1".to_owned()].into());
     let refused = driver.create_endpoint(endpoint("e2", "10.1.0.3/24")).await.expect_err("it is in use");
-    assert!(refused.0.contains("taken"), "{refused}");
+    assert!(refused.to_string().contains("taken"), "{refused}");
     driver.join(&of("e1")).expect("it is there");
     driver.engine_exited();
     driver.create_endpoint(endpoint("e2", "10.1.0.3/24")).await.expect("nobody has it");
@@ -191,7 +191,7 @@ async fn a_missing_network_is_recreated_and_one_without_a_vni_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = driver(dir.path(), Scope::Swarm);
     let refused = driver.create_network(create(serde_json::json!({}))).await.expect_err("no VNI");
-    assert!(refused.0.contains("enable the plugin on all managers"), "{refused}");
+    assert!(refused.to_string().contains("enable the plugin on all managers"), "{refused}");
     driver.create_network(vni("42")).await.expect("made");
     fake.state().networks.clear();
     driver.create_endpoint(endpoint("e1", "10.1.0.3/24")).await.expect("made");
@@ -224,7 +224,7 @@ async fn swarm_addresses_are_leased_and_reference_counted() {
         assert_eq!(driver.request_address(request("")).await.expect("one").address, expected);
     }
     let outside = driver.request_address(request("10.2.0.3")).await.expect_err("outside the pool");
-    assert!(outside.0.contains("10.1.0.0/24"), "{outside}");
+    assert!(outside.to_string().contains("10.1.0.0/24"), "{outside}");
 }
 
 #[tokio::test]
@@ -238,7 +238,7 @@ async fn an_internal_network_has_no_egress_and_standalone_ipv6_needs_a_subnet() 
     let (_, driver) = self::driver(dir.path(), Scope::Cluster);
     let ipv6 = create(serde_json::json!({ ENABLE_IPV6: true }));
     let refused = driver.create_network(ipv6).await.expect_err("no subnet");
-    assert!(refused.0.contains("--subnet fd00"), "{refused}");
+    assert!(refused.to_string().contains("--subnet fd00"), "{refused}");
 }
 
 #[tokio::test]
@@ -246,10 +246,10 @@ async fn without_a_swarm_a_network_needs_a_name_and_cluster_ipam() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = driver(dir.path(), Scope::Cluster);
     let unnamed = driver.create_network(create(serde_json::json!({}))).await.expect_err("no name");
-    assert!(unnamed.0.contains("-o network=NAME"), "{unnamed}");
+    assert!(unnamed.to_string().contains("-o network=NAME"), "{unnamed}");
     let blue = || create(serde_json::json!({ GENERIC: { "network": "blue" } }));
     let foreign = driver.create_network(blue()).await.expect_err("the addresses are the engine's");
-    assert!(foreign.0.contains("--ipam-opt network=blue"), "{foreign}");
+    assert!(foreign.to_string().contains("--ipam-opt network=blue"), "{foreign}");
     let mut own = blue();
     own.ipv4_data[0].address_space = ADDRESS_SPACE.into();
     driver.create_network(own).await.expect("made");

@@ -49,7 +49,7 @@ async fn an_existing_network_must_have_the_requested_egress() {
     let with = || blue(serde_json::json!({ "network": "blue", "egress": "" }));
     driver.create_network(blue(serde_json::json!({ "network": "blue" }))).await.expect("made");
     let refused = driver.create_network(with()).await.expect_err("it has none");
-    assert!(refused.0.contains("no egress through 10.1.0.1"), "{refused}");
+    assert!(refused.to_string().contains("no egress through 10.1.0.1"), "{refused}");
     fake.state().networks.clear();
     driver.create_network(with()).await.expect("made");
     driver.create_network(with()).await.expect("it is the same");
@@ -85,7 +85,7 @@ async fn ports_are_published_and_unpublished() {
     assert_eq!(json, expected);
     let other = PortBinding { proto: 1, port: 8, ..PortBinding::default() };
     let refused = driver.publish(request(vec![other])).await.expect_err("ICMP has no ports");
-    assert!(refused.0.contains("TCP, UDP or SCTP"), "{refused}");
+    assert!(refused.to_string().contains("TCP, UDP or SCTP"), "{refused}");
     driver.unpublish(request(Vec::new())).await.expect("unpublished");
     assert_eq!(published(&fake), []);
     driver.delete_endpoint(of("e1")).await.expect("deleted");

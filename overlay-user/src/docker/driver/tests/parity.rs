@@ -60,7 +60,7 @@ async fn the_vni_of_a_builtin_network_is_refused_even_if_that_is_new() {
     };
     let (refused, ()) = tokio::join!(driver.allocate_network(allocate(&[("vni", "4097")])), list);
     let refused = refused.expect_err("it is taken");
-    assert!(refused.0.contains("VNI 4097 belongs to network \"theirs\""), "{refused}");
+    assert!(refused.to_string().contains("VNI 4097 belongs to network \"theirs\""), "{refused}");
     assert!(fake.state().networks.is_empty());
     driver.allocate_network(allocate(&[("vni", "4098")])).await.expect("it is free");
     driver.set_builtin_vnis(Instant::now(), [(4098, "later".to_owned())].into());
@@ -110,7 +110,10 @@ async fn an_address_is_taken_over_only_once_released_or_from_a_node_that_is_down
     driver.create_endpoint(endpoint("e1", "10.1.0.3/24")).await.expect("made");
     move_to_h2("e1");
     let refused = driver.create_endpoint(endpoint("e2", "10.1.0.3/24")).await.expect_err("it is in use");
-    assert!(refused.0.contains("10.1.0.3 is in use") && refused.0.contains("\"h2\""), "{refused}");
+    assert!(
+        refused.to_string().contains("10.1.0.3 is in use") && refused.to_string().contains("\"h2\""),
+        "{refused}"
+    );
     let withdraw = async {
         sleep(Duration::from_secs(1)).await;
         fake.state().endpoints.clear();
