@@ -15,6 +15,11 @@ use crate::{
     swarm::{options, registries, sh, swarm_command},
 };
 
+/// Like a real server, it needs a moment to start listening.
+const SERVER: [&str; 4] = ["answer:test", "sh", "-c", "sleep 0.1; exec program"];
+/// Without it, Docker adds a task to DNS before it listens, and connections are refused with either driver.
+const HEALTH_CHECK: [&str; 4] =
+    ["--health-cmd", "wget -O /dev/null http://127.0.0.1", "--health-interval", "1s"];
 /// It appends the result of each request to a file of its host, and finishes the current one when it is stopped.
 const CLIENT: &str = "trap exit TERM; while true; do \
     if why=$(timeout 2 wget -O /dev/null http://db 2>&1); then echo ok; \
@@ -56,7 +61,7 @@ fn services_move_through_a_second_network_and_back() -> Result<()> {
     sh(manager, &swarm_command("install")?)?;
     lab.network_create("old", &[])?;
     let rolling = ["--replicas", "2", "--update-order", "start-first"];
-    lab.service_create("db", "old", &rolling, &["answer:test"])?;
+    lab.service_create("db", "old", &[rolling, HEALTH_CHECK].concat(), &SERVER)?;
     lab.wait_tasks("db", 2)?;
     let mount = [&rolling[..], &["--mount", "type=bind,src=/run,dst=/log"]].concat();
     lab.service_create("app", "old", &mount, &[BUSYBOX, "sh", "-c", CLIENT])?;
