@@ -1,9 +1,11 @@
 //! Installs, upgrades and uninstalls the plugin on the nodes of a swarm.
 //!
 //! A manager has no access to another node's engine. So `swarm` starts a task on each node, from our image, and the
-//! task runs `node` there.
+//! task runs `node` there. A drained manager takes no task, so it runs its own step in a `container`.
 
 mod api;
+mod container;
+mod drained;
 mod node;
 mod swarm;
 mod task;
@@ -20,6 +22,8 @@ use crate::util::words::quoted;
 /// because Swarm does not add `:latest` to a driver's name.
 const DEFAULT_NAME: &str = "overlay:ebpf";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The capabilities of a step: to probe the kernel, and to remove devices and pins.
+const CAPABILITIES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_NET_ADMIN"];
 /// The plugin's settings, from its config.json.
 const SETTINGS: [&str; 6] = ["KEY", "NAME", "ENCRYPTED", "EGRESS_ALLOW", "CONFIG", "RUST_LOG"];
 
@@ -54,7 +58,7 @@ pub(crate) struct Options {
     /// Let the nodes pull with the credentials that `docker login` has stored here
     #[arg(long)]
     with_registry_auth: bool,
-    /// Change only this node, for example a drained one; needs root
+    /// Change only this node, for example a drained worker; needs root
     #[arg(long)]
     pub(crate) local: bool,
     /// This is a task, with the host's files at /host
@@ -66,8 +70,24 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// The plugin's name on a node that does not have it.
+    fn name(&self) -> &str {
+        self.alias.as_deref().unwrap_or(DEFAULT_NAME)
+    }
+
     fn image(&self) -> String {
         format!("{}/overlay:{VERSION}", self.registry)
+    }
+
+    /// The arguments of the image for the step on one node.
+    fn step_arguments(&self, action: Action) -> Vec<String> {
+        let mut arguments =
+            ["swarm", &action.to_string(), &self.registry, "--local", "--task"].map(str::to_owned).to_vec();
+        arguments.extend(self.alias.iter().map(|alias| format!("--alias={alias}")));
+        arguments.extend(self.settings.iter().map(|setting| format!("--set={setting}")));
+        arguments.extend(self.with_registry_auth.then(|| "--with-registry-auth".to_owned()));
+        arguments.extend(self.if_missing.then(|| "--if-missing".to_owned()));
+        arguments
     }
 
     /// Docker installs no plugin from a manifest list, so each architecture has a tag.

@@ -49,6 +49,19 @@ pub(crate) fn swarm_command(words: &str) -> Result<String> {
     Ok(commands("README.md", "Docker Swarm", 0)?[0].replace("swarm install", &format!("swarm {words}")))
 }
 
+/// Stores the registry's credentials as `docker login` does.
+fn log_in(manager: &Engine) -> Result<()> {
+    let auth = json!({ "auths": { registry::NAME: { "auth": BASE64.encode(registry::LOGIN.join(":").as_bytes()) } } });
+    sh(manager, &format!("mkdir -p ~/.docker; echo '{auth}' > ~/.docker/config.json"))?;
+    Ok(())
+}
+
+/// Runs the manual's command for a registry with a login, with other words after `swarm`.
+fn with_login(manager: &Engine, words: &str) -> Result<String> {
+    let lines = commands("docs/swarm.md", "Registries with a login", 0)?.join("\n");
+    sh(manager, &lines.replace("swarm install", &format!("swarm {words}")))
+}
+
 fn plugins(engine: &Engine) -> Result<String> {
     engine.docker(&["plugin", "ls", "--format", "{{.Name}} {{.Enabled}}"])
 }
@@ -124,6 +137,49 @@ fn an_unfit_node_stays_unchanged_and_a_second_run_completes() -> Result<()> {
 }
 
 #[test]
+fn drained_managers_run_their_own_step() -> Result<()> {
+    let lab = DockerLab::up(&options("drained", 3)?)?;
+    let (_registries, [first, second, _]) =
+        (registries(&lab, true)?, [0, 1, 2].map(|host| &lab.engines[host]));
+    first.docker(&["node", "promote", &second.name])?;
+    for manager in [first, second] {
+        first.docker(&["node", "update", "--availability", "drain", &manager.name])?;
+        log_in(manager)?;
+    }
+    until("h2 is a manager", CONVERGE_TIMEOUT, || second.docker(&["node", "ls"]))?;
+    let (on_first, on_second) = (|action| with_login(first, action), |action| with_login(second, action));
+    let elsewhere = ["h2", "FAILED", "run this command there too"];
+
+    refused(on_first("install"), &elsewhere)?;
+    let installed = lab.engines.iter().map(plugins).collect::<Result<Vec<_>>>()?;
+    ensure!(installed == ["overlay:ebpf true", "", "overlay:ebpf true"], "{installed:?}");
+    until("Docker reports the plugin of h1", CONVERGE_TIMEOUT, || on_second("install"))?;
+    lab.plugin_known("overlay:ebpf")?;
+    on_first("install")?;
+    lab.network_create("blue", &[])?;
+    lab.service_create("web", "blue", &[], &[WEB])?;
+    lab.wait_tasks("web", 1)?;
+
+    // Nodes that join later get the new settings, although a manager is still to do.
+    refused(on_first("upgrade --set RUST_LOG=info"), &elsewhere)?;
+    ensure!(first.docker(&["service", "inspect", "overlay-installer"])?.contains("--set=RUST_LOG=info"));
+    lab.plugin_known("overlay:ebpf")?;
+    on_second("upgrade")?;
+
+    first.docker(&["service", "rm", "web"])?;
+    lab.network_remove("blue")?;
+    refused(on_first("uninstall"), &elsewhere)?;
+    until("Docker reports no plugin on h1", CONVERGE_TIMEOUT, || on_second("uninstall"))?;
+    for engine in &lab.engines {
+        ensure!(plugins(engine)?.is_empty());
+        let labels = ["node", "inspect", "--format", "{{len .Spec.Labels}}", &engine.name];
+        ensure!(first.docker(&labels)? == "0");
+    }
+    ensure!(first.docker(&["ps", "--all", "--quiet"])?.is_empty());
+    Ok(())
+}
+
+#[test]
 fn an_upgrade_from_the_previous_release_keeps_name_state_and_connections() -> Result<()> {
     const OLD_NAME: &str = "overlay:0.1";
     let plugin = Some(previous("plugin")?.into());
@@ -151,20 +207,13 @@ fn an_upgrade_from_the_previous_release_keeps_name_state_and_connections() -> Re
         Ok(state)
     })?;
 
-    let auth = json!({ "auths": { registry::NAME: { "auth": BASE64.encode(registry::LOGIN.join(":").as_bytes()) } } });
-    sh(manager, &format!("mkdir -p ~/.docker; echo '{auth}' > ~/.docker/config.json"))?;
+    log_in(manager)?;
     refused(
         sh(manager, &swarm_command("upgrade")?),
         &["h2", "FAILED", "--with-registry-auth", "stopped at its first failure"],
     )?;
     loses_nothing("swarm upgrade", &client.netns, (vip, 80).into(), || {
-        sh(
-            manager,
-            &commands("docs/swarm.md", "Registries with a login", 0)?
-                .join("\n")
-                .replace("swarm install", "swarm upgrade"),
-        )
-        .map(|printed| println!("{printed}"))
+        with_login(manager, "upgrade").map(|printed| println!("{printed}"))
     })?;
     for engine in &lab.engines {
         ensure!(

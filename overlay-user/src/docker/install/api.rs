@@ -15,6 +15,8 @@ use crate::{
 
 /// A pull may be slow.
 const TIMEOUT: Duration = Duration::from_mins(10);
+/// How long a finished task's log may take to arrive.
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The local engine.
 pub(super) struct Engine {
@@ -48,7 +50,7 @@ impl Engine {
     }
 
     /// Sends a request, and returns the body of a successful response.
-    pub(super) async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
+    async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let request =
             Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
@@ -90,6 +92,14 @@ impl Engine {
 
     pub(super) async fn delete(&self, path: &str) -> Result<()> {
         self.send(Method::DELETE, path, &Value::Null).await.map(drop)
+    }
+
+    /// The last line that a task or container has printed. `object` is its path.
+    pub(super) async fn last_log_line(&self, object: &str) -> Option<String> {
+        let path = format!("{object}/logs?stdout=1&stderr=1&tail=1");
+        let log = timeout(LOG_TIMEOUT, self.send(Method::GET, &path, &Value::Null)).await.ok()?.ok()?;
+        // The line follows the header of its stream.
+        Some(String::from_utf8_lossy(log.get(8..)?).trim().trim_start_matches("overlay: ").to_owned())
     }
 
     /// Our plugin under any name; the enabled one if there are several.

@@ -1,7 +1,7 @@
 //! The step on one node. It can be repeated after any failure.
 
 use std::{
-    fs,
+    env, fs,
     os::fd::OwnedFd,
     path::PathBuf,
     time::{Duration, Instant},
@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
-    Action, DEFAULT_NAME, Options, VERSION,
+    Action, Options, VERSION,
     api::{Engine, Plugin, stored_credentials, text},
+    container::AUTH_VARIABLE,
     task::AUTH_FILE,
 };
 use crate::{
@@ -35,7 +36,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Returns what was done.
 pub(crate) async fn run(paths: &Paths, action: Action, options: &Options) -> Result<String> {
     let registry_auth = match (options.with_registry_auth, options.task) {
-        (true, true) => Some(fs::read_to_string(AUTH_FILE).context("the task has no credentials")?),
+        (true, true) => {
+            let auth = env::var(AUTH_VARIABLE).or_else(|_| fs::read_to_string(AUTH_FILE));
+            Some(auth.context("the task has no credentials")?)
+        }
         (true, false) => Some(stored_credentials(&options.registry)?),
         (false, _) => None,
     };
@@ -102,7 +106,7 @@ impl Node<'_> {
 
     async fn install(&self) -> Result<String> {
         let privileges = self.check().await?;
-        let (name, is_new) = (self.options.alias.as_deref().unwrap_or(DEFAULT_NAME), self.dirs().is_none());
+        let (name, is_new) = (self.options.name(), self.dirs().is_none());
         let is_plain_agent =
             socket_path(&self.paths.run_dir).exists() && !self.paths.state_dir.join(dirs::OWNER).exists();
         ensure!(

@@ -5,8 +5,9 @@ use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
 
 use super::{
-    Action, DEFAULT_NAME, NodeResult, Options, Outcome,
+    Action, NodeResult, Options, Outcome,
     api::{Engine, items, stored_credentials, text},
+    container, drained,
     task::{INSTALLER, Tasks, installer_settings},
 };
 use crate::util::words::list;
@@ -21,16 +22,16 @@ pub(crate) async fn run(
     progress: &dyn Fn(&str),
 ) -> Result<Vec<NodeResult>> {
     let mut engine = Engine::find()?;
-    let is_manager = engine.get("/info").await?["Swarm"]["ControlAvailable"] == true;
+    let info = engine.get("/info").await?;
+    let is_manager = info["Swarm"]["ControlAvailable"] == true;
     ensure!(is_manager, "this node is not a swarm manager; run the command on one, or add --local");
     engine.registry_auth =
         options.with_registry_auth.then(|| stored_credentials(&options.registry)).transpose()?;
     let installed = engine.plugin().await?.map(|plugin| plugin.name);
-    let name = options.alias.clone().or(installed).unwrap_or_else(|| DEFAULT_NAME.to_owned());
+    let options = Options { alias: options.alias.clone().or(installed), ..options.clone() };
     if action == Action::Uninstall {
-        check_unused(&engine, &name).await?;
+        check_unused(&engine, options.name()).await?;
     }
-    let options = Options { alias: Some(name), ..options.clone() };
     let tasks = Tasks::new(&engine, &options).await?;
     // Nodes that join later get the settings of earlier commands too.
     let settings = merged(installer_settings(&engine).await?, &options.settings);
@@ -38,12 +39,17 @@ pub(crate) async fn run(
         tasks.remove(INSTALLER).await?;
     }
     let nodes = engine.get("/nodes").await.context("cannot list the nodes")?;
-    let mut results = roll_out(action, &tasks, batches(action, items(&nodes).collect()), progress).await;
-    let has = |outcome| results.iter().any(|node| node.result == outcome);
-    let is_usable = has(Outcome::Ok) && (action == Action::Install || !has(Outcome::Failed));
-    if action != Action::Uninstall && is_usable {
+    let own_id = text(&info["Swarm"]["NodeID"]);
+    let rollout = Rollout { action, options: &options, engine: &engine, tasks: &tasks, own_id, progress };
+    let (mut results, is_halted) = rollout.run(batches(action, items(&nodes).collect())).await;
+    let is_usable = match action {
+        Action::Install => true,
+        Action::Upgrade => !is_halted,
+        Action::Uninstall => false,
+    };
+    if is_usable && results.iter().any(|node| node.result == Outcome::Ok) {
         tasks
-            .keep_installing(&settings)
+            .keep_installing(settings)
             .await
             .context("cannot create the service for nodes that join later")?;
     }
@@ -80,69 +86,96 @@ fn batches(action: Action, mut nodes: Vec<&Value>) -> Vec<Vec<&Value>> {
     }
 }
 
-async fn roll_out(
+/// The state of one command.
+struct Rollout<'a> {
     action: Action,
-    tasks: &Tasks<'_>,
-    batches: Vec<Vec<&Value>>,
-    progress: &dyn Fn(&str),
-) -> Vec<NodeResult> {
-    let (mut results, mut halt) = (Vec::new(), None::<&str>);
-    for batch in batches {
-        let step = async |node: &Value| {
-            let (name, obstacle) = (hostname(node), obstacle(action, node));
-            let has_run = halt.is_none() && obstacle.is_none();
-            let (result, message) =
-                match halt.map(|reason| (Outcome::Skipped, reason.to_owned())).or(obstacle) {
-                    Some(verdict) => verdict,
-                    None => {
-                        progress(&format!("{name}: {action} started"));
-                        let done = tasks.run(action, text(&node["ID"])).await;
-                        let (result, message) = done.map_or_else(
-                            |error| (Outcome::Failed, format!("{error:#}")),
-                            |line| (Outcome::Ok, line),
-                        );
-                        progress(&format!("{name}: {message}"));
-                        (result, message)
-                    }
-                };
-            (NodeResult { node: name.to_owned(), result, message }, has_run)
-        };
-        let done: Vec<_> = stream::iter(batch).map(step).buffer_unordered(CONCURRENCY).collect().await;
-        let has = |outcome| done.iter().any(|(node, has_run)| *has_run && node.result == outcome);
-        halt = halt.or(match action {
-            Action::Upgrade if has(Outcome::Failed) => Some("the upgrade stopped at its first failure"),
-            Action::Install if has(Outcome::Failed) && !has(Outcome::Ok) => Some("no manager has the plugin"),
-            Action::Install | Action::Upgrade | Action::Uninstall => None,
-        });
-        results.extend(done.into_iter().map(|(node, _)| node));
-    }
-    results
+    options: &'a Options,
+    engine: &'a Engine,
+    tasks: &'a Tasks<'a>,
+    /// The node on which the command runs.
+    own_id: &'a str,
+    progress: &'a dyn Fn(&str),
 }
 
-/// Why a node runs no task.
-fn obstacle(action: Action, node: &Value) -> Option<(Outcome, String)> {
-    let platform = &node["Description"]["Platform"];
-    let (os, architecture) = (text(&platform["OS"]), text(&platform["Architecture"]));
-    let (state, availability) = (text(&node["Status"]["State"]), text(&node["Spec"]["Availability"]));
-    let is_manager = node["Spec"]["Role"] == "manager";
-    if os != "linux" || !["x86_64", "aarch64"].contains(&architecture) {
-        let outcome = if is_manager { Outcome::Failed } else { Outcome::Skipped };
-        return Some((outcome, format!("the plugin does not run on {os}/{architecture}")));
+impl Rollout<'_> {
+    /// Returns the results, and whether a failure has halted the rollout.
+    async fn run(&self, batches: Vec<Vec<&Value>>) -> (Vec<NodeResult>, bool) {
+        let (mut results, mut halt) = (Vec::new(), None::<&str>);
+        for batch in batches {
+            let visit = async |node: &Value| {
+                let verdict = halt.map(|reason| (Outcome::Skipped, reason.to_owned()));
+                let verdict = verdict.or_else(|| self.obstacle(node));
+                let has_run = verdict.is_none();
+                let (result, message) = match verdict {
+                    Some(verdict) => verdict,
+                    None => self.step_with_progress(node).await,
+                };
+                (NodeResult { node: hostname(node).to_owned(), result, message }, has_run)
+            };
+            let done: Vec<_> = stream::iter(batch).map(visit).buffer_unordered(CONCURRENCY).collect().await;
+            let has_failed = done.iter().any(|(node, has_run)| *has_run && node.result == Outcome::Failed);
+            let is_any_ok = done.iter().any(|(node, _)| node.result == Outcome::Ok);
+            halt = halt.or(match self.action {
+                Action::Upgrade if has_failed => Some("the upgrade stopped at its first failure"),
+                Action::Install if has_failed && !is_any_ok => Some("no manager has the plugin"),
+                Action::Install | Action::Upgrade | Action::Uninstall => None,
+            });
+            results.extend(done.into_iter().map(|(node, _)| node));
+        }
+        (results, halt.is_some())
     }
-    let (reason, remedy) = match (state, availability) {
-        ("ready", "active") => return None,
-        ("ready", _) => (availability, format!("run `overlay swarm {action} --local` there")),
-        _ => (state, "run this again when it is back".to_owned()),
-    };
-    // A manager needs the plugin even if it runs no task.
-    Some(if action == Action::Install && !(is_manager && state == "ready") {
-        (
-            Outcome::Skipped,
-            format!("it is in the state {reason}, and gets the plugin when it takes tasks again"),
-        )
-    } else {
-        (Outcome::Failed, format!("it is in the state {reason}, and takes no task; {remedy}"))
-    })
+
+    async fn step_with_progress(&self, node: &Value) -> (Outcome, String) {
+        (self.progress)(&format!("{}: {} started", hostname(node), self.action));
+        let (result, message) = match self.step(node).await {
+            Ok(line) => (Outcome::Ok, line),
+            Err(error) => (Outcome::Failed, format!("{error:#}")),
+        };
+        (self.progress)(&format!("{}: {message}", hostname(node)));
+        (result, message)
+    }
+
+    async fn step(&self, node: &Value) -> Result<String> {
+        let (id, is_active) = (text(&node["ID"]), is_active(node));
+        let line = if is_active {
+            self.tasks.run(self.action, id).await?
+        } else {
+            container::run(self.engine, self.action, self.options).await?
+        };
+        // An install keeps another version.
+        if self.action != Action::Install {
+            let labelled =
+                drained::set_version_label(self.engine, id, self.action == Action::Upgrade && !is_active);
+            labelled.await.with_context(|| format!("{line}, but cannot label the node; run this again"))?;
+        }
+        Ok(line)
+    }
+
+    /// The result of a node that cannot run the step.
+    fn obstacle(&self, node: &Value) -> Option<(Outcome, String)> {
+        let platform = &node["Description"]["Platform"];
+        let (os, architecture) = (text(&platform["OS"]), text(&platform["Architecture"]));
+        if os != "linux" || !["x86_64", "aarch64"].contains(&architecture) {
+            let outcome = if node["Spec"]["Role"] == "manager" { Outcome::Failed } else { Outcome::Skipped };
+            return Some((outcome, format!("the plugin does not run on {os}/{architecture}")));
+        }
+        match text(&node["Status"]["State"]) {
+            "ready" if is_active(node) || node["ID"] == self.own_id => None,
+            "ready" => Some(drained::result(self.action, node, self.options)),
+            state if self.action == Action::Install => Some((
+                Outcome::Skipped,
+                format!("it is in the state {state}, and gets the plugin when it takes tasks again"),
+            )),
+            state => Some((
+                Outcome::Failed,
+                format!("it is in the state {state}, and takes no task; run this again when it is back"),
+            )),
+        }
+    }
+}
+
+fn is_active(node: &Value) -> bool {
+    node["Spec"]["Availability"] == "active"
 }
 
 fn hostname(node: &Value) -> &str {
@@ -155,35 +188,23 @@ mod tests {
 
     use super::*;
 
-    fn node(name: &str, role: &str, availability: &str) -> Value {
+    fn node(name: &str, role: &str) -> Value {
         json!({
-            "Spec": { "Role": role, "Availability": availability },
-            "Status": { "State": "ready" },
+            "Spec": { "Role": role },
             "ManagerStatus": { "Leader": name == "a" },
-            "Description": { "Hostname": name, "Platform": { "OS": "linux", "Architecture": "aarch64" } },
+            "Description": { "Hostname": name },
         })
     }
 
     #[test]
     fn managers_are_installed_first_and_the_leader_is_upgraded_last() {
-        let nodes =
-            [node("a", "manager", "active"), node("b", "manager", "active"), node("c", "worker", "active")];
+        let nodes = [node("a", "manager"), node("b", "manager"), node("c", "worker")];
         let order = |action| {
             let names = |batch: Vec<&Value>| batch.into_iter().map(hostname).collect::<String>();
             batches(action, nodes.iter().collect()).into_iter().map(names).collect::<Vec<_>>()
         };
         assert_eq!(order(Action::Install), ["ba", "c"]);
         assert_eq!(order(Action::Upgrade), ["c", "b", "a"]);
-    }
-
-    #[test]
-    fn a_drained_manager_fails_an_install_and_a_drained_worker_waits() {
-        let outcome = |role, availability| {
-            obstacle(Action::Install, &node("a", role, availability)).map(|(outcome, _)| outcome)
-        };
-        assert_eq!(outcome("manager", "drain"), Some(Outcome::Failed));
-        assert_eq!(outcome("worker", "drain"), Some(Outcome::Skipped));
-        assert_eq!(outcome("manager", "active"), None);
     }
 
     #[test]

@@ -4,12 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use data_encoding::BASE64;
-use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
-    Action, Options,
+    Action, CAPABILITIES, Options,
     api::{Engine, items, text},
 };
 use crate::api::client::segment;
@@ -22,8 +21,6 @@ pub(super) const AUTH_FILE: &str = "/run/secrets/registry-auth";
 /// How long a task may take, including its pulls.
 const TIMEOUT: Duration = Duration::from_mins(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a finished task's log may take to arrive.
-const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 const NANOSECONDS_PER_MINUTE: u64 = 60_000_000_000;
 
 /// What all tasks of one command share.
@@ -55,7 +52,7 @@ impl<'a> Tasks<'a> {
         let name = format!("{INSTALLER}-{node}");
         // An interrupted command leaves its services behind.
         self.remove(&name).await?;
-        let mut spec = self.spec(&name, action, &self.options.settings, &format!("node.id=={node}"));
+        let mut spec = self.spec(&name, action, self.options, &format!("node.id=={node}"));
         spec["TaskTemplate"]["RestartPolicy"] = json!({ "Condition": "none" });
         let id = self.engine.post("/services/create", &spec).await?["ID"].take();
         let result = self.wait(text(&id)).await;
@@ -64,12 +61,10 @@ impl<'a> Tasks<'a> {
     }
 
     /// Creates or replaces the global service. It changes no node that has the plugin.
-    pub(super) async fn keep_installing(&self, settings: &[String]) -> Result<()> {
+    pub(super) async fn keep_installing(&self, settings: Vec<String>) -> Result<()> {
         self.remove(INSTALLER).await?;
-        let mut spec = self.spec(INSTALLER, Action::Install, settings, "node.platform.os==linux");
-        if let Some(arguments) = spec["TaskTemplate"]["ContainerSpec"]["Args"].as_array_mut() {
-            arguments.push("--if-missing".into());
-        }
+        let options = Options { settings, if_missing: true, ..self.options.clone() };
+        let mut spec = self.spec(INSTALLER, Action::Install, &options, "node.platform.os==linux");
         spec["Mode"] = json!({ "Global": {} });
         spec["TaskTemplate"]["RestartPolicy"] =
             json!({ "Condition": "on-failure", "Delay": NANOSECONDS_PER_MINUTE, "MaxAttempts": 5 });
@@ -94,22 +89,15 @@ impl<'a> Tasks<'a> {
     }
 
     /// The task uses the host's network. It must not depend on a network driver, least of all the one that it disables.
-    fn spec(&self, name: &str, action: Action, settings: &[String], constraint: &str) -> Value {
-        let Options { registry, alias, .. } = self.options;
-        let mut arguments =
-            ["swarm", &action.to_string(), registry, "--local", "--task"].map(str::to_owned).to_vec();
-        arguments.extend(alias.iter().map(|alias| format!("--alias={alias}")));
-        arguments.extend(settings.iter().map(|setting| format!("--set={setting}")));
-        arguments.extend(self.secret.iter().map(|_| "--with-registry-auth".to_owned()));
+    fn spec(&self, name: &str, action: Action, options: &Options, constraint: &str) -> Value {
         json!({
             "Name": name,
             "TaskTemplate": {
                 "ContainerSpec": {
-                    "Image": self.options.image(),
-                    "Args": arguments,
+                    "Image": options.image(),
+                    "Args": options.step_arguments(action),
                     "Mounts": [{ "Type": "bind", "Source": "/", "Target": "/host" }],
-                    // To probe the kernel, and to remove devices and pins.
-                    "CapabilityAdd": ["CAP_SYS_ADMIN", "CAP_NET_ADMIN"],
+                    "CapabilityAdd": CAPABILITIES,
                     "Secrets": self.secret.as_slice(),
                 },
                 "Networks": [{ "Target": "host" }],
@@ -124,11 +112,11 @@ impl<'a> Tasks<'a> {
         loop {
             sleep(POLL_INTERVAL).await;
             let tasks = self.engine.get(&format!("/tasks?{}", filter("service", service))).await?;
-            let (id, status) = (text(&tasks[0]["ID"]), &tasks[0]["Status"]);
+            let (task, status) = (format!("/tasks/{}", text(&tasks[0]["ID"])), &tasks[0]["Status"]);
             let (state, error) = (text(&status["State"]), text(&status["Err"]));
             match state {
-                "complete" => return Ok(self.last_line(id).await.unwrap_or_default()),
-                "failed" => bail!("{}", self.last_line(id).await.as_deref().unwrap_or(error)),
+                "complete" => return Ok(self.engine.last_log_line(&task).await.unwrap_or_default()),
+                "failed" => bail!("{}", self.engine.last_log_line(&task).await.as_deref().unwrap_or(error)),
                 "rejected" => {
                     bail!("its task does not start: {error}; check the registry, or add --with-registry-auth")
                 }
@@ -138,16 +126,6 @@ impl<'a> Tasks<'a> {
                 _ => ensure!(start.elapsed() < TIMEOUT, "its task is still {state} {error}; run this again"),
             }
         }
-    }
-
-    async fn last_line(&self, task: &str) -> Option<String> {
-        let path = format!("/tasks/{task}/logs?stdout=1&stderr=1&tail=1");
-        let log = tokio::time::timeout(LOG_TIMEOUT, self.engine.send(Method::GET, &path, &Value::Null))
-            .await
-            .ok()?
-            .ok()?;
-        // The line follows the header of its stream.
-        Some(String::from_utf8_lossy(log.get(8..)?).trim().trim_start_matches("overlay: ").to_owned())
     }
 }
 
