@@ -132,6 +132,10 @@ fn toolchain() -> Result<PathBuf, String> {
     if !has_linker {
         commands.push(INSTALL_LINKER);
     }
+    // A new machine has no package lists.
+    if commands.iter().any(|command| command.starts_with("apt-get")) {
+        commands.insert(0, "apt-get update");
+    }
     compiler.filter(|_| has_linker).ok_or_else(|| {
         format!("the toolchain for the BPF programs is incomplete; run: {}", commands.join(" && "))
     })
