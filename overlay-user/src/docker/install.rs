@@ -49,7 +49,7 @@ pub(crate) struct Options {
     /// The registry that has this version's image and plugin, as HOST[:PORT][/PATH]
     #[arg(value_parser = registry)]
     registry: String,
-    /// The plugin's name on a node that does not have it [default: its name on this node, or overlay:ebpf]
+    /// The plugin's name on a node that does not have it [default: its name in this swarm, or overlay:ebpf]
     #[arg(long, value_name = "NAME:TAG", value_parser = alias)]
     alias: Option<String>,
     /// A plugin setting, such as ENCRYPTED=true (repeatable)
@@ -83,7 +83,7 @@ impl Options {
     fn step_arguments(&self, action: Action) -> Vec<String> {
         let mut arguments =
             ["swarm", &action.to_string(), &self.registry, "--local", "--task"].map(str::to_owned).to_vec();
-        arguments.extend(self.alias.iter().map(|alias| format!("--alias={alias}")));
+        arguments.push(format!("--alias={}", self.name()));
         arguments.extend(self.settings.iter().map(|setting| format!("--set={setting}")));
         arguments.extend(self.with_registry_auth.then(|| "--with-registry-auth".to_owned()));
         arguments.extend(self.if_missing.then(|| "--if-missing".to_owned()));

@@ -34,8 +34,12 @@ pub(crate) fn options(name: &str, hosts: u8) -> Result<LabOptions> {
     })
 }
 
+fn registry_on(engine: &Engine, needs_login: bool) -> Result<Process> {
+    start_registry(|| Ok(engine.command("env")), needs_login)
+}
+
 pub(crate) fn registries(lab: &DockerLab, needs_login: bool) -> Result<Vec<Process>> {
-    lab.engines.iter().map(|engine| start_registry(|| Ok(engine.command("env")), needs_login)).collect()
+    lab.engines.iter().map(|engine| registry_on(engine, needs_login)).collect()
 }
 
 /// Runs lines of the manual on a host, with the engine's own CLI.
@@ -137,6 +141,33 @@ fn an_unfit_node_stays_unchanged_and_a_second_run_completes() -> Result<()> {
 }
 
 #[test]
+fn a_second_command_cannot_break_the_service_for_later_nodes() -> Result<()> {
+    let lab = DockerLab::up(&options("again", 1)?)?;
+    let (_registries, manager) = (registries(&lab, true)?, lab.manager()?);
+    log_in(manager)?;
+    with_login(manager, "install --alias net:1")?;
+    let installer = || manager.docker(&["service", "inspect", "--format", "{{.ID}}", "overlay-installer"]);
+    let before = installer()?;
+
+    // The node has the image and the plugin, so its own step needs no registry.
+    refused(sh(manager, &swarm_command("install")?), &["cannot pull", "--with-registry-auth"])?;
+    for action in ["install", "upgrade", "uninstall"] {
+        refused(with_login(manager, &format!("{action} --alias net:2")), &["net:1", "--alias"])?;
+    }
+    refused(with_login(manager, "upgrade --set NAME=same"), &["NAME", "--local"])?;
+    ensure!(installer()? == before && plugins(manager)? == "net:1 true");
+
+    // A manager without the plugin takes its name from that service.
+    until("the service's task has ended", CONVERGE_TIMEOUT, || {
+        sh(manager, "docker service ps overlay-installer | grep Complete")
+    })?;
+    manager.docker(&["plugin", "rm", "--force", "net:1"])?;
+    with_login(manager, "install")?;
+    ensure!(installer()? != before && plugins(manager)? == "net:1 true");
+    Ok(())
+}
+
+#[test]
 fn drained_managers_run_their_own_step() -> Result<()> {
     let lab = DockerLab::up(&options("drained", 3)?)?;
     let (_registries, [first, second, _]) =
@@ -184,7 +215,8 @@ fn an_upgrade_from_the_previous_release_keeps_name_state_and_connections() -> Re
     const OLD_NAME: &str = "overlay:0.1";
     let plugin = Some(previous("plugin")?.into());
     let lab = DockerLab::up(&LabOptions { driver: OLD_NAME.to_owned(), plugin, ..options("upgrade", 2)? })?;
-    let (_registries, manager) = (registries(&lab, true)?, lab.manager()?);
+    let (manager, worker) = (lab.manager()?, lab.engine(1)?);
+    let _registry = registry_on(manager, true)?;
     lab.add_program(Path::new(ANSWER), "answer:test")?;
     lab.network_create("blue", &[])?;
     let create = "docker service create --detach --no-resolve-image --network blue --mode global --name";
@@ -208,10 +240,12 @@ fn an_upgrade_from_the_previous_release_keeps_name_state_and_connections() -> Re
     })?;
 
     log_in(manager)?;
+    // The worker does not reach the registry yet.
     refused(
-        sh(manager, &swarm_command("upgrade")?),
-        &["h2", "FAILED", "--with-registry-auth", "stopped at its first failure"],
+        with_login(manager, "upgrade"),
+        &["h2", "FAILED", "check the registry", "stopped at its first failure"],
     )?;
+    let _registry = registry_on(worker, true)?;
     loses_nothing("swarm upgrade", &client.netns, (vip, 80).into(), || {
         with_login(manager, "upgrade").map(|printed| println!("{printed}"))
     })?;

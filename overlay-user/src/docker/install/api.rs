@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    api::client::{self, ClientError},
+    api::client::{self, ClientError, segment},
     docker::{engine::ENTRYPOINT, find_engine},
 };
 
@@ -100,6 +100,13 @@ impl Engine {
         let log = timeout(LOG_TIMEOUT, self.send(Method::GET, &path, &Value::Null)).await.ok()?.ok()?;
         // The line follows the header of its stream.
         Some(String::from_utf8_lossy(log.get(8..)?).trim().trim_start_matches("overlay: ").to_owned())
+    }
+
+    /// Asks the registry which privileges a plugin needs.
+    pub(super) async fn plugin_privileges(&self, remote: &str) -> Result<Value> {
+        self.get(&format!("/plugins/privileges?remote={}", segment(remote))).await.map_err(|error| {
+            anyhow!("cannot pull {remote}: {error:#}; check the registry, or add --with-registry-auth")
+        })
     }
 
     /// Our plugin under any name; the enabled one if there are several.

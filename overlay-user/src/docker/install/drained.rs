@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(outcomes("manager", "other", VERSION, &[]), [Failed, Failed, Ok]);
         assert_eq!(outcomes("manager", DEFAULT_NAME, "0.1.0", &[]), [Ok, Failed, Failed]);
         assert_eq!(outcomes("manager", DEFAULT_NAME, VERSION, &[]), [Ok, Ok, Failed]);
-        assert_eq!(outcomes("manager", DEFAULT_NAME, VERSION, &["--set=NAME=a"]), [Skipped, Skipped, Failed]);
+        assert_eq!(outcomes("manager", DEFAULT_NAME, VERSION, &["--set=KEY=a"]), [Skipped, Skipped, Failed]);
         assert_eq!(outcomes("worker", "other", "", &[]), [Skipped, Skipped, Ok]);
         assert_eq!(outcomes("worker", DEFAULT_NAME, "", &[]), [Ok, Failed, Failed]);
     }

@@ -95,13 +95,7 @@ impl Node<'_> {
     /// Checks the host and the registry. Returns the privileges that the plugin asks for.
     async fn check(&self) -> Result<Value> {
         preflight::check_host(&self.paths.pin_dir)?;
-        let remote = self.options.plugin();
-        let privileges = self.engine.get(&format!("/plugins/privileges?remote={}", segment(&remote))).await;
-        privileges.map_err(|error| {
-            anyhow::anyhow!(
-                "cannot pull {remote}: {error:#}; check the registry, or add --with-registry-auth"
-            )
-        })
+        self.engine.plugin_privileges(&self.options.plugin()).await
     }
 
     async fn install(&self) -> Result<String> {

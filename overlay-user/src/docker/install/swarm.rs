@@ -8,7 +8,7 @@ use super::{
     Action, NodeResult, Options, Outcome,
     api::{Engine, items, stored_credentials, text},
     container, drained,
-    task::{INSTALLER, Tasks, installer_settings},
+    task::{INSTALLER, Tasks, installer_values},
 };
 use crate::util::words::list;
 
@@ -21,20 +21,29 @@ pub(crate) async fn run(
     options: &Options,
     progress: &dyn Fn(&str),
 ) -> Result<Vec<NodeResult>> {
+    ensure!(
+        !options
+            .settings
+            .iter()
+            .any(|setting| setting.strip_prefix("NAME=").is_some_and(|name| !name.is_empty())),
+        "--set NAME would give all nodes the same name; set it on one node, with --local"
+    );
     let mut engine = Engine::find()?;
     let info = engine.get("/info").await?;
     let is_manager = info["Swarm"]["ControlAvailable"] == true;
     ensure!(is_manager, "this node is not a swarm manager; run the command on one, or add --local");
     engine.registry_auth =
         options.with_registry_auth.then(|| stored_credentials(&options.registry)).transpose()?;
-    let installed = engine.plugin().await?.map(|plugin| plugin.name);
-    let options = Options { alias: options.alias.clone().or(installed), ..options.clone() };
+    let options = Options { alias: plugin_name(&engine, options).await?, ..options.clone() };
     if action == Action::Uninstall {
         check_unused(&engine, options.name()).await?;
+    } else {
+        // Nodes that join later pull it, even if no node does now.
+        engine.plugin_privileges(&options.plugin()).await?;
     }
     let tasks = Tasks::new(&engine, &options).await?;
     // Nodes that join later get the settings of earlier commands too.
-    let settings = merged(installer_settings(&engine).await?, &options.settings);
+    let settings = merged(installer_values(&engine, "--set").await?, &options.settings);
     if action == Action::Uninstall {
         tasks.remove(INSTALLER).await?;
     }
@@ -56,6 +65,21 @@ pub(crate) async fn run(
     tasks.remove_unused_secrets().await?;
     results.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(results)
+}
+
+/// The name of the installed plugin, or else the requested one. Networks need the same name on all nodes.
+async fn plugin_name(engine: &Engine, options: &Options) -> Result<Option<String>> {
+    let installed = match engine.plugin().await? {
+        Some(plugin) => Some(plugin.name),
+        None => installer_values(engine, "--alias").await?.pop(),
+    };
+    if let (Some(installed), Some(alias)) = (&installed, &options.alias) {
+        ensure!(
+            installed == alias,
+            "the plugin is installed as {installed}, and needs the same name on all nodes; omit --alias"
+        );
+    }
+    Ok(installed.or_else(|| options.alias.clone()))
 }
 
 fn merged(mut earlier: Vec<String>, later: &[String]) -> Vec<String> {

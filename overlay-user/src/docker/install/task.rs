@@ -135,11 +135,12 @@ async fn service(engine: &Engine, name: &str) -> Result<Option<Value>> {
     Ok(items(&services).find(|service| service["Spec"]["Name"] == name).cloned())
 }
 
-/// The settings with which the global service installs.
-pub(super) async fn installer_settings(engine: &Engine) -> Result<Vec<String>> {
+/// The values of a flag, such as `--set`, with which the global service installs.
+pub(super) async fn installer_values(engine: &Engine, flag: &str) -> Result<Vec<String>> {
     let service = service(engine, INSTALLER).await?.unwrap_or_default();
     let arguments = items(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"]);
-    Ok(arguments.filter_map(|argument| text(argument).strip_prefix("--set=")).map(str::to_owned).collect())
+    let values = arguments.filter_map(|argument| text(argument).strip_prefix(flag)?.strip_prefix('='));
+    Ok(values.map(str::to_owned).collect())
 }
 
 fn filter(key: &str, value: &str) -> String {
