@@ -102,11 +102,15 @@ impl Engine {
         Some(String::from_utf8_lossy(log.get(8..)?).trim().trim_start_matches("overlay: ").to_owned())
     }
 
-    /// Asks the registry which privileges a plugin needs.
+    /// Asks the registry which privileges our plugin needs.
     pub(super) async fn plugin_privileges(&self, remote: &str) -> Result<Value> {
-        self.get(&format!("/plugins/privileges?remote={}", segment(remote))).await.map_err(|error| {
-            anyhow!("cannot pull {remote}: {error:#}; check the registry, or add --with-registry-auth")
-        })
+        let cause = match self.get(&format!("/plugins/privileges?remote={}", segment(remote))).await {
+            Ok(privileges) if items(&privileges).next().is_some() => return Ok(privileges),
+            // The engine hides a failed fetch behind an empty list (`Manager.Privileges`).
+            Ok(_) => "the registry is unreachable, needs a login or does not have it".to_owned(),
+            Err(error) => format!("{error:#}"),
+        };
+        bail!("cannot pull {remote}: {cause}; check the registry, or add --with-registry-auth")
     }
 
     /// Our plugin under any name; the enabled one if there are several.
