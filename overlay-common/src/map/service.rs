@@ -55,7 +55,7 @@ map_type! {
         pub backends: u32,
         /// The backend port, big-endian; 0 to keep the port.
         pub target: [u8; 2],
-        /// Bits of `Vip::OWN_BACKENDS`, `DROPS_IF_EMPTY` and `SHARED`.
+        /// Bits of `Vip::OWN_BACKENDS`, `DROPS_IF_EMPTY`, `SHARED` and `LISTS_PUBLISHED`.
         pub flags: u16,
         /// Session affinity timeout, counted from the client's last new flow; 0 for no affinity.
         pub affinity: Seconds,
@@ -69,6 +69,8 @@ impl Vip {
     pub const DROPS_IF_EMPTY: u16 = 2;
     /// In the default entry: traffic to ports without an entry is routed as if the address were no VIP.
     pub const SHARED: u16 = 4;
+    /// In the default entry: it is only for internal clients. The others reach the ports with an entry for `EXTERNAL`.
+    pub const LISTS_PUBLISHED: u16 = 8;
 
     /// Whether a flag is set.
     #[inline(always)]

@@ -116,7 +116,12 @@ impl Selection {
         } else if missing == Selected::NoVip {
             return Ok(Selected::NoVip);
         }
-        let Some(vip) = find(set) else { return Ok(missing) };
+        let Some(mut vip) = find(set) else { return Ok(missing) };
+        if vip.has(Vip::LISTS_PUBLISHED) && clients != VipKey::INTERNAL {
+            (set.protocol, set.port, set.clients) = (key.protocol, key.dst_port, VipKey::EXTERNAL);
+            let Some(port) = maps::vip(set) else { return Ok(Selected::Rejected) };
+            vip = port;
+        }
         // 0: each backend has its own port.
         let mut port = [0; 2];
         if !vip.has(Vip::OWN_BACKENDS) {

@@ -20,6 +20,7 @@ use overlay_api::{
         RouteInfo, Row, ServiceInfo, Status, Table,
     },
 };
+use overlay_common::Vni;
 use overlay_host::netns::NamespaceFds;
 use overlay_model::{
     cluster::{NodePort, Published, Route},
@@ -233,8 +234,8 @@ impl Control for Handle {
             service: to.service.to_string(),
             target: to.port,
             managed: to.managed,
-            mesh: to.mesh,
-            restricted: to.mesh && restricted.contains(&to.service),
+            mesh_vni: to.mesh_vni.map(Vni::get),
+            restricted: to.is_mesh() && restricted.contains(&to.service),
             why,
         };
         Ok(all.into_iter().map(info).collect())

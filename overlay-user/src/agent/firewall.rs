@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::{
-    firewall::{self, FirewallError, Interface, RuleChange, Rules, Standby},
+    firewall::{self, FirewallError, FirewallPrograms, Interface, RuleChange, Rules, Standby},
     netlink::sysctl,
 };
 use overlay_model::{
@@ -28,7 +28,7 @@ use overlay_util::words::quoted;
 
 pub(super) use self::forwarding::check_forwarding;
 use self::{
-    blocked::ForwardMonitor,
+    blocked::{ForwardMonitor, is_intended},
     ports::{HostPorts, ReservedPorts, service_port},
 };
 use super::{endpoints::Bindings, health::Health, reconciler::Findings};
@@ -46,6 +46,7 @@ pub(super) struct Firewall {
     /// The nftables generation at which the table was last found to match `applied`.
     verified_generation: Option<u32>,
     standby: Standby,
+    programs: FirewallPrograms,
     monitor: ForwardMonitor,
     /// The nftables generation at the last `check_forwarded`.
     monitored_generation: Option<u32>,
@@ -63,6 +64,7 @@ impl Firewall {
             applied: None,
             verified_generation: None,
             standby: Standby::default(),
+            programs: FirewallPrograms::default(),
             monitor: ForwardMonitor::default(),
             monitored_generation: None,
             ports: HostPorts::new(reserved),
@@ -183,11 +185,14 @@ impl Firewall {
         Ok(is_outdated && is_unchanged)
     }
 
-    /// Keeps our rules in iptables' `FORWARD` chain. If no network needs any, removes those that may be left.
-    fn sync_forward_rules(&self, rules: &Rules) -> Result<(), FirewallError> {
-        let needed = forwarded_devices(rules);
-        let has_none = self.applied.as_ref().is_some_and(|applied| forwarded_devices(applied).is_empty());
-        if needed.is_empty() && has_none { Ok(()) } else { firewall::sync_forward_rules(&needed) }
+    /// Keeps our rules in the other firewalls. If no network needs any, removes those that may be left.
+    fn sync_forward_rules(&mut self, rules: &Rules) -> Result<(), FirewallError> {
+        let has_none = self.applied.as_ref().is_some_and(|applied| !applied.needs_forward_rules());
+        if has_none && !rules.needs_forward_rules() {
+            return Ok(());
+        }
+        self.programs.sync(rules);
+        rules.sync_forward_rules()
     }
 
     /// Deletes the conntrack entries of UDP ports whose target changed, so that existing clients reach the new one.
@@ -206,7 +211,8 @@ impl Firewall {
     pub(super) fn check_forwarded(&mut self, health: &mut Health) {
         let rules = self.applied.as_ref().filter(|rules| !rules.interfaces.is_empty());
         // `ensure` reports a table that cannot be read.
-        let counters = rules.and_then(|rules| firewall::forward_stats(rules).ok()).unwrap_or_default();
+        let mut counters = rules.and_then(|rules| firewall::forward_stats(rules).ok()).unwrap_or_default();
+        counters.retain(|stats| !rules.is_some_and(|rules| is_intended(stats, rules, &self.programs)));
         let generation = rules.and_then(|_| firewall::generation().ok().flatten());
         self.monitor
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
@@ -284,11 +290,6 @@ impl Firewall {
         });
         (!has_rules).then(|| "this host has no interface in the network yet; see `overlay status`".to_owned())
     }
-}
-
-fn forwarded_devices(rules: &Rules) -> Vec<&str> {
-    let interfaces = rules.interfaces.iter().filter(|interface| interface.needs_forward_rules);
-    interfaces.map(|interface| interface.device.as_str()).collect()
 }
 
 /// Turns `route_localnet` on for the interfaces that need it, or off for the others.

@@ -100,10 +100,13 @@ fn known_as(endpoints: &[EndpointInfo], text: &str, kind: Kind, peer: Option<&st
         let task = tasks().find(|task| task.0 == service && name != text && kind == Kind::Container);
         return Some(task.map_or(service, |(_, task)| task).to_owned());
     }
-    // A task is named SERVICE.SLOT.ID.
+    // A task is named SERVICE.SLOT.ID, and the agent may know only the beginning of that.
     let is_it = |task: &&str| {
         let Some((slot, id)) = task.rsplit_once('.') else { return false };
-        slot == text || text.len() >= MIN_ID && id.starts_with(text)
+        let is_cut = task.len() == overlay_docker::MAX_NAME;
+        slot == text
+            || text.len() >= MIN_ID && id.starts_with(text)
+            || is_cut && (text.starts_with(task) || id.len() >= MIN_ID && text.starts_with(id))
     };
     only(tasks().map(|(_, task)| task).filter(is_it).collect()).map(str::to_owned)
 }

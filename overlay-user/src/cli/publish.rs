@@ -24,7 +24,7 @@ pub(super) async fn run(client: &Client, command: &Publish) -> Result<String> {
                 service: service.clone(),
                 target: Some(port.target),
                 managed: false,
-                mesh: false,
+                mesh_vni: None,
             };
             let created: PublishedInfo = client.post("/v1/published", &create, &[], ATTACH_TIMEOUT).await?;
             render(*output, &created, |created| published(slice::from_ref(created)))
@@ -63,7 +63,7 @@ mod tests {
             protocol: "tcp".to_owned(),
             service: "blue.web".to_owned(),
             target: 80,
-            mesh: false,
+            mesh_vni: None,
             restricted: false,
             managed: false,
             why: why.map(str::to_owned),

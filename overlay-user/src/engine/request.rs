@@ -137,7 +137,7 @@ pub(crate) fn published(create: &PublishedCreate) -> ApiResult<Published> {
         service,
         port: create.target.unwrap_or(create.port),
         managed: create.managed,
-        mesh: create.mesh,
+        mesh_vni: create.mesh_vni.map(vni).transpose()?,
     })
 }
 

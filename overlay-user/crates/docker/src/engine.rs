@@ -6,6 +6,7 @@ mod mesh;
 mod plugins;
 mod specs;
 mod swarm;
+mod targets;
 mod tasks;
 
 use std::{
@@ -33,6 +34,7 @@ pub(super) use self::{
     plugins::{ENTRYPOINT, SwarmNode},
     specs::{NetworkSpec, ServiceSpec},
     swarm::{Member, Swarm},
+    targets::TaskPorts,
     tasks::{MeshPort, Requested, Services, SwarmService},
 };
 use super::{find_engine, options::DOCKER_VNIS};

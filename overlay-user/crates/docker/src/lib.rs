@@ -49,6 +49,7 @@ pub use self::{
     diagnosis::absent_nodes,
     gc::{GcError, Leftover, collect},
     host::HostOps,
+    names::MAX_NAME,
     plugin::run as run_plugin,
     settings::PluginSettings,
     socket::run as run_socket,
@@ -61,7 +62,12 @@ pub fn has_engine() -> bool {
 
 /// The name of the container with this ID, or prefix of one, on the engine that uses the agent with this run directory.
 pub async fn container_name(run_dir: &Path, id: &str) -> Option<String> {
-    engine::Dockerd::recorded(run_dir).container_name(id).await.ok().flatten()
+    engine::Dockerd::recorded(run_dir)
+        .container_name(id)
+        .await
+        .ok()
+        .flatten()
+        .map(|name| names::shortened(&name))
 }
 
 /// Removes the driver's and the plugin's files from the state directory, and the directory itself if it is then empty.

@@ -97,9 +97,10 @@ async fn sync<A: AgentApi>(
     // Replies leave a task by its default route, for which Docker prefers dual-stack networks, then the first by name.
     egress
         .sort_by_key(|network| (!network.subnets.iter().any(|subnet| subnet.contains(':')), &network.label));
-    let mut others = BTreeMap::new();
+    let (mut others, mut mesh_vni) = (BTreeMap::new(), None);
     if egress.iter().any(|network| network.publish) {
         others = engine.network_specs().await?;
+        mesh_vni = others.values().find_map(|other| other.mesh_vni);
         others.retain(|id, other| {
             !(other.is_builtin || other.options.internal) && networks.iter().all(|ours| ours.name != *id)
         });
@@ -109,6 +110,7 @@ async fn sync<A: AgentApi>(
         egress: egress.iter().map(|network| (network.name.as_str(), network.publish)).collect(),
         foreign: others.iter().map(|(id, other)| (id.as_str(), other.name.as_str())).collect(),
         services: services.iter().map(|service| service.id.as_str()).collect(),
+        mesh_vni,
     };
     let Plan { steps, mut problems, is_pending } = swarm.plan(&existing);
     if !steps.is_empty() && !may_apply {
@@ -122,7 +124,7 @@ async fn sync<A: AgentApi>(
         match (result, &step) {
             (Err(error @ AgentError::Unavailable(_)), _) => return Err(error.into()),
             (Err(AgentError::Refused(why)), Step::Publish(name, create)) => {
-                problems.push(swarm.refusal(name, create.mesh, &why));
+                problems.push(swarm.refusal(name, create.mesh_vni.is_some(), &why));
             }
             _ => {}
         }

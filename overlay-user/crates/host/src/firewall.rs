@@ -26,6 +26,7 @@ mod deny;
 mod forward_rules;
 mod forward_stats;
 mod marks;
+mod mesh;
 mod nat;
 mod others;
 mod rule;
@@ -41,8 +42,9 @@ use self::{
 };
 pub use self::{
     conntrack::{RuleChange, flush_udp_conntrack},
-    forward_rules::sync_forward_rules,
+    forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
     forward_stats::{ForwardStats, Traffic, forward_stats},
+    mesh::RestrictedPort,
     others::{OtherFirewall, drops_input, other_firewalls},
     standby::Standby,
     watch::RulesetWatch,
@@ -100,8 +102,12 @@ pub struct Interface {
     pub mesh_ports: Vec<NodePort>,
     /// If containers reach every port of the host instead of only the `allowed` ones: the exceptions.
     pub closed_ports: Option<Vec<NodePort>>,
-    /// Whether iptables' `FORWARD` chain must accept its traffic. See `sync_forward_rules`.
-    pub needs_forward_rules: bool,
+    /// Whether its containers and those of other networks reach each other's ports at the host's addresses.
+    pub shares_ports: bool,
+    /// The other firewalls that must accept its traffic.
+    pub forward_rules: ForwardRules,
+    /// The `mesh_ports` whose service has ingress rules.
+    pub restricted_ports: Vec<RestrictedPort>,
 }
 
 /// A DNAT rule from a host port to a container or service.
@@ -191,14 +197,14 @@ impl Rules {
         self.interfaces.iter().flat_map(|iface| &iface.host_backends).chain(&self.translations)
     }
 
-    /// The DNAT rules of `Interface::mesh_ports`, each with its interface.
-    fn mesh_translations(&self) -> impl Iterator<Item = (&Interface, &Translation)> {
+    /// The DNAT rules of `Interface::mesh_ports`.
+    fn mesh_translations(&self) -> impl Iterator<Item = &Translation> {
         self.interfaces.iter().filter(|iface| !iface.mesh_ports.is_empty()).flat_map(|iface| {
             let is_mesh = move |port: &&Translation| {
                 iface.mesh_ports.binary_search(&NodePort { port: port.port, protocol: port.protocol }).is_ok()
                     && iface.subnets.iter().any(|subnet| subnet.contains(&port.to.ip()))
             };
-            self.translations.iter().filter(is_mesh).map(move |port| (iface, port))
+            self.translations.iter().filter(is_mesh)
         })
     }
 
@@ -217,7 +223,7 @@ pub fn install(rules: &Rules) -> Result<(), FirewallError> {
 
 /// Removes the table and our rules in iptables' `FORWARD` chain, if there are any.
 pub fn remove() -> Result<(), FirewallError> {
-    remove_table().and(sync_forward_rules(&[]))
+    remove_table().and(forward_rules::remove())
 }
 
 fn remove_table() -> Result<(), FirewallError> {

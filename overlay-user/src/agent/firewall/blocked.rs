@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use overlay_host::firewall::{ForwardStats, OtherFirewall, Traffic};
+use overlay_host::firewall::{
+    FirewallPrograms, ForwardRules, ForwardStats, OtherFirewall, Rules, Traffic, other_firewalls,
+};
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::list;
 
@@ -52,6 +54,15 @@ impl ForwardMonitor {
         }
         Some(problem.with_fix(format!("unless that is intended, run: {}", commands.join("; "))))
     }
+}
+
+/// Whether connections were dropped although all firewalls have our accept rules, as by an allowlist in `DOCKER-USER`.
+pub(super) fn is_intended(stats: &ForwardStats, rules: &Rules, programs: &FirewallPrograms) -> bool {
+    let (Traffic::Egress(subnet) | Traffic::Published(subnet)) = stats.traffic;
+    let mut interfaces = rules.interfaces.iter().filter(|iface| iface.subnets.contains(&subnet));
+    stats.attempted > stats.forwarded
+        && interfaces.any(|iface| iface.forward_rules == ForwardRules::LikeDocker)
+        && other_firewalls(subnet.addr().is_ipv4()).iter().all(|firewall| programs.has_opened(firewall))
 }
 
 /// The commands that make a firewall forward our traffic. Our own table still admits only published ports.

@@ -165,11 +165,11 @@ impl HostPorts {
             count => format!(" (and {} more)", count - 1),
         };
         let published = state.cluster().and_then(|cluster| cluster.published.get(at));
-        let label = match published.filter(|published| published.managed && !published.mesh && !is_forwarded)
-        {
-            Some(_) => format!(" as its label {PUBLISH_LABEL} requests"),
-            None => String::new(),
-        };
+        let label =
+            match published.filter(|published| published.managed && !published.is_mesh() && !is_forwarded) {
+                Some(_) => format!(" as its label {PUBLISH_LABEL} requests"),
+                None => String::new(),
+            };
         let message = format!("{}, {effect} {}{label}{more}", reason.what, describe(to, state));
         Some(Problem::new(ProblemCode::PortTaken, message).with_fix(&reason.remedy))
     }
@@ -223,18 +223,18 @@ pub(super) fn service_port(cluster: &Cluster, at: NodePort, to: &Published) -> O
     let network = cluster.networks.get(to.service.network())?;
     let vips = &cluster.services.get(&to.service)?.vips;
     let translations = vips.iter().filter(|vip| network.has_return_path(vip.is_ipv4())).map(|vip| {
-        let to = SocketAddr::new(*vip, to.port);
+        let to = SocketAddr::new(*vip, cluster.vip_port(at, to));
         Translation { protocol: at.protocol, address: None, port: at.port, to, from: None }
     });
     let mut translations: Vec<Translation> = translations.collect();
-    let loopback = translations.iter().find(|port| to.mesh && port.to.is_ipv4());
+    let loopback = translations.iter().find(|port| to.is_mesh() && port.to.is_ipv4());
     let loopback = loopback.map(|port| Translation { address: Some(Ipv4Addr::LOCALHOST.into()), ..*port });
     translations.extend(loopback);
     (!translations.is_empty()).then(|| HostPort {
         at,
         to: Destination::Service(to.service.clone()),
         translations,
-        is_mesh: to.mesh,
+        is_mesh: to.is_mesh(),
     })
 }
 

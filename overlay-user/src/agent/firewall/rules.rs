@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use ipnet::IpNet;
-use overlay_host::firewall::{Interface, Rules, Translation};
+use overlay_host::firewall::{ForwardRules, Interface, RestrictedPort, Rules, Translation};
 use overlay_model::{
-    cluster::{Cluster, EndpointId, Frontend, NodePort, Protocol},
+    cluster::{Cluster, EndpointId, Frontend, NodePort, Protocol, ServiceId},
     config::KEY_PORT,
     tables::state::State,
 };
@@ -20,6 +20,7 @@ impl Firewall {
     pub(super) fn desired_rules(&self, state: &State, bindings: &Bindings) -> Rules {
         let Some(cluster) = state.cluster() else { return Rules::default() };
         let vxlan = NodePort { port: self.vxlan_port, protocol: Protocol::Udp };
+        let restricted = state.restricted_mesh_services();
         let interface = |(id, binding): (&EndpointId, &Binding)| {
             let (network, endpoint) = (cluster.networks.get(id.network())?, cluster.endpoints.get(id)?);
             // A host endpoint that a user added is meant to be reachable from containers.
@@ -48,7 +49,13 @@ impl Firewall {
                 avoided_ports: Vec::new(),
                 mesh_ports: mesh_ports(cluster, id.network()),
                 closed_ports: (network.publish && !self.egress_config.is_set).then(|| self.own_ports()),
-                needs_forward_rules: network.publish || self.config.forward_rules,
+                shares_ports: network.publish,
+                forward_rules: match (network.publish, self.config.forward_rules) {
+                    (true, _) => ForwardRules::LikeDocker,
+                    (false, true) => ForwardRules::DropPolicy,
+                    (false, false) => ForwardRules::Off,
+                },
+                restricted_ports: self.restricted_ports(cluster, &restricted, id.network()),
             })
         };
         // Without an interface in the network, the host would route packets for its VIPs out of another device.
@@ -75,6 +82,20 @@ impl Firewall {
         Rules { interfaces, translations }
     }
 
+    fn restricted_ports(
+        &self,
+        cluster: &Cluster,
+        services: &BTreeSet<&ServiceId>,
+        network: &str,
+    ) -> Vec<RestrictedPort> {
+        let ports = cluster.published.iter().filter_map(|(at, to)| {
+            let vni =
+                to.mesh_vni.filter(|_| to.service.network() == network && services.contains(&to.service))?;
+            Some(RestrictedPort { at: *at, vni, vxlan_port: self.vxlan_port })
+        });
+        ports.collect()
+    }
+
     /// The ports of the agent and of the Docker plugin.
     fn own_ports(&self) -> Vec<NodePort> {
         let tcp = [self.vxlan_port, KEY_PORT].into_iter().chain(self.metrics_port);
@@ -83,7 +104,7 @@ impl Firewall {
 }
 
 fn mesh_ports(cluster: &Cluster, network: &str) -> Vec<NodePort> {
-    let ports = cluster.published.iter().filter(|(_, to)| to.mesh && to.service.network() == network);
+    let ports = cluster.published.iter().filter(|(_, to)| to.is_mesh() && to.service.network() == network);
     ports.map(|(at, _)| *at).collect()
 }
 

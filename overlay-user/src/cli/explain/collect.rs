@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use anyhow::Result;
 use overlay_api::{
     client::{ClientError, segment},
-    types::{ConnectionList, ConnectionQuery, EndpointInfo, Ping},
+    types::{ConnectionList, ConnectionQuery, EndpointInfo, Ping, PolicyInfo},
 };
 use overlay_host::traffic::Outcome;
 use tokio::time::sleep;
 
 use super::{
-    evidence::Evidence,
+    evidence::{Evidence, Labels},
     path::{Directory, Path},
     probe::Prober,
 };
@@ -38,14 +38,32 @@ pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path
         evidence.detour =
             evidence.client.frames.next_hop.as_ref().and_then(|mac| directory.detour(path, mac));
         examine_server(agents, path, &mut evidence).await?;
+        evidence.labels = labels(agents, directory, &evidence).await?;
     }
     Ok(evidence)
+}
+
+/// The policy from a Swarm service's labels that has dropped the probe, if that is the case.
+async fn labels(agents: &Agents, directory: &Directory, evidence: &Evidence) -> Result<Option<Labels>> {
+    let Some(flow) = evidence.dropped().filter(|flow| flow.policy.is_some()) else { return Ok(None) };
+    let mut ends = [&flow.destination, &flow.source]
+        .map(|end| directory.endpoints.iter().find(|endpoint| end.endpoint.as_ref() == Some(&endpoint.id)));
+    if flow.reason.as_deref() == Some("policy_egress") {
+        ends.reverse();
+    }
+    let [Some(EndpointInfo { network, service: Some(service), .. }), peer] = ends else { return Ok(None) };
+    let policies: Vec<PolicyInfo> = agents.home.get("/v1/policies").await?;
+    let own =
+        policies.into_iter().find(|policy| policy.managed && policy.name == format!("{network}.{service}"));
+    Ok(own.map(|policy| Labels { service: service.clone(), text: policy.text, peer: peer.cloned() }))
 }
 
 /// Repeats the probe until each backend has replied, because a single faulty one fails only some connections.
 async fn probe_servers(agents: &Agents, path: &Path, client: Prober<'_>) -> Result<Evidence> {
     let mut nodes = Nodes::new(agents, true, None).await?;
-    nodes.keep(|node| node == path.from.node || path.servers.iter().any(|server| server.node == node));
+    nodes.keep(|node| {
+        path.is_to_node || node == path.from.node || path.servers.iter().any(|server| server.node == node)
+    });
     if !path.is_balanced() {
         return probe(agents, path, client, &mut nodes).await;
     }
@@ -74,12 +92,13 @@ async fn probe(agents: &Agents, path: &Path, client: Prober<'_>, nodes: &mut Nod
         Evidence { client: client.run(Some((path.address, path.probe))).await?, ..Evidence::default() };
     for (poll, wait) in EVENT_POLLS.into_iter().enumerate() {
         sleep(wait).await;
-        for flow in nodes.flows(agents).await?.into_iter().filter(|flow| path.has(flow)) {
+        let port = evidence.client.source_port;
+        let flows = nodes.flows(agents).await?.into_iter();
+        for flow in flows.filter(|flow| path.has(flow) || path.is_forwarded(flow, port)) {
             evidence.flows.retain(|old| (&old.node, old.id) != (&flow.node, flow.id));
             evidence.flows.push(flow);
         }
         if (path.is_balanced() || path.may_hairpin()) && evidence.backend.is_none() {
-            let port = evidence.client.source_port;
             evidence.backend = match evidence.flows.iter().find(|flow| flow.source.port == Some(port)) {
                 Some(flow) => flow.destination.ip.zip(flow.destination.port).map(SocketAddr::from),
                 None if poll == 0 => tracked_backend(agents, path, port).await?,

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::SocketAddr};
 
 use overlay_api::types::{EndpointInfo, Flow, FlowVerdict, Problem};
 use overlay_host::traffic::Probe;
+use overlay_model::cluster::policy::PolicyText;
 
 use super::{path::Path, probe::Observation};
 use crate::cli::container::has_address;
@@ -29,6 +30,18 @@ pub(super) struct Evidence {
     pub(super) blocked_path: Option<Problem>,
     /// The problems of both nodes.
     pub(super) problems: Vec<Problem>,
+    /// The labels whose policy has dropped the probe.
+    pub(super) labels: Option<Labels>,
+}
+
+/// The policy labels of a Swarm service.
+#[derive(Debug)]
+pub(super) struct Labels {
+    pub(super) service: String,
+    /// The rules in effect, which may come from its network's option `proxy`.
+    pub(super) text: PolicyText,
+    /// The other end of the probe.
+    pub(super) peer: Option<EndpointInfo>,
 }
 
 impl Evidence {

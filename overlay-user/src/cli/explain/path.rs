@@ -1,6 +1,6 @@
 //! Resolves the two names of `overlay explain`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context as _, Result};
 use ipnet::IpNet;
@@ -23,6 +23,8 @@ pub(super) struct Directory {
     pub(super) routes: Vec<RouteInfo>,
     /// The names of the nodes whose endpoints are withdrawn.
     pub(super) dead_nodes: Vec<String>,
+    /// The nodes' addresses on the underlay.
+    pub(super) node_ips: Vec<IpAddr>,
 }
 
 /// Where a probe is to go.
@@ -39,13 +41,18 @@ pub(super) struct Path {
     pub(super) service: Option<ServiceInfo>,
     /// The destination's network, if the sender's has no route to it.
     pub(super) unrouted: Option<NetworkInfo>,
+    /// Whether the address is a node's, whose port may forward to an endpoint on any node.
+    pub(super) is_to_node: bool,
 }
 
 impl Directory {
     pub(super) async fn fetch(agents: &Agents) -> Result<Self> {
         let client = &agents.home;
         let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
+        let vteps = nodes.iter().flat_map(|node| &node.vteps).filter_map(|vtep| vtep.parse().ok());
+        let gossip = nodes.iter().filter_map(|node| node.gossip.as_ref()?.parse::<SocketAddr>().ok());
         Ok(Self {
+            node_ips: vteps.chain(gossip.map(|address| address.ip())).collect(),
             dead_nodes: nodes
                 .into_iter()
                 .filter(|node| node.state == NodeState::Dead)
@@ -137,6 +144,7 @@ impl Directory {
             unrouted: (self.distance(&client.network, network) == 2)
                 .then(|| self.network(network))
                 .transpose()?,
+            is_to_node: false,
         })
     }
 
@@ -148,8 +156,18 @@ impl Directory {
             .collect::<Result<Vec<_>>>()?;
         let best = all.into_iter().max_by_key(|(_, network)| (contains(network, address), network.egress));
         let (client, network) = best.context("the container has no endpoint")?;
-        let (to, servers) = (address.to_string(), Vec::new());
-        Ok(Path { from: client.clone(), network, to, address, probe, servers, service: None, unrouted: None })
+        let (to, servers, is_to_node) = (address.to_string(), Vec::new(), self.node_ips.contains(&address));
+        Ok(Path {
+            from: client.clone(),
+            network,
+            to,
+            address,
+            probe,
+            servers,
+            service: None,
+            unrouted: None,
+            is_to_node,
+        })
     }
 }
 
@@ -171,6 +189,13 @@ impl Path {
     /// Whether the client is a backend of the service that it probes.
     pub(super) fn may_hairpin(&self) -> bool {
         self.service.is_some() && self.servers.iter().any(|server| server.id == self.from.id)
+    }
+
+    /// Whether a flow is that of a probe from this port, after a node's port has translated its destination.
+    pub(super) fn is_forwarded(&self, flow: &Flow, source_port: u16) -> bool {
+        self.is_to_node
+            && (flow.source.port, flow.protocol.as_str()) == (Some(source_port), self.probe.protocol())
+            && flow.source.ip.is_some_and(|ip| container::has_address(&self.from, ip))
     }
 
     /// Whether a flow is the probe's, or that of a packet which the probe depends on.

@@ -34,6 +34,7 @@ fn path(to: &str) -> anyhow::Result<Path> {
         services: Vec::new(),
         routes: Vec::new(),
         dead_nodes: Vec::new(),
+        node_ips: Vec::new(),
     };
     directory.path("web", to, Probe::Tcp(80))
 }

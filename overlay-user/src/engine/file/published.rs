@@ -62,7 +62,7 @@ ports = ["53/udp"]
             service: service.parse().expect("an ID"),
             port,
             managed: false,
-            mesh: false,
+            mesh_vni: None,
         };
         let at = |text: &str| text.parse::<NodePort>().expect("a port");
         let line = |port: &str, to: Published| line(&cluster, at(port), &to);

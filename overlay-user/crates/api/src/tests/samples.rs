@@ -83,7 +83,7 @@ pub(super) fn published() -> PublishedInfo {
         service: "blue.www".into(),
         target: 80,
         managed: false,
-        mesh: false,
+        mesh_vni: None,
         restricted: false,
         why: None,
     }

@@ -20,9 +20,9 @@ pub struct PublishedInfo {
     /// Whether it comes from a service label rather than from a user's request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub managed: bool,
-    /// Whether it takes the place of the same port in Docker's routing mesh.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mesh: bool,
+    /// If it takes the place of the same port in Docker's routing mesh: the VNI of the ingress network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh_vni: Option<u32>,
     /// Whether it does, and its service has enforced ingress rules, which the routing mesh must not bypass.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
@@ -49,9 +49,9 @@ pub struct PublishedCreate {
     /// port is in use on this node, and is retargeted when another label claims it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub managed: bool,
-    /// Whether it takes the place of the same port in Docker's routing mesh.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mesh: bool,
+    /// If it takes the place of the same port in Docker's routing mesh: the VNI of the ingress network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh_vni: Option<u32>,
 }
 
 fn tcp() -> String {

@@ -72,9 +72,10 @@ pub(super) fn encode(vni: Vni, ip: IpAddr, vip: &Vip) -> Vec<Entry> {
     };
     let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
     let count = vip.backends.len() as u32;
+    let flags = flag(vip.is_shared, map::Vip::SHARED) | flag(vip.lists_published, map::Vip::LISTS_PUBLISHED);
     let all = Entry::new(
         VipKey::all(vni.get(), ip.into()),
-        map::Vip { flags: flag(vip.is_shared, map::Vip::SHARED), ..map::Vip::new(count, [0; 2]) },
+        map::Vip { flags, ..map::Vip::new(count, [0; 2]) },
         vip.backends.iter().map(|(ip, mac)| Backend::new((*ip).into(), *mac)).collect(),
     );
     let ports = vip.ports.iter().map(|port| {
@@ -107,6 +108,7 @@ pub(super) fn decode(vni: Vni, ip: IpAddr, entries: &[Entry]) -> Option<Vip> {
         if key.protocol == 0 {
             vip.backends = backends.iter().map(|backend| (backend.ip.to_ip(), backend.mac)).collect();
             vip.is_shared = value.has(map::Vip::SHARED);
+            vip.lists_published = value.has(map::Vip::LISTS_PUBLISHED);
             continue;
         }
         let known = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
@@ -150,7 +152,13 @@ mod tests {
             )
         };
         let (ports, backends) = (vec!["80:81".parse().expect("a port")], vec![(backend.ip(), mac)]);
-        let vip = Vip { ports, backends, backend_sets: CLIENTS.map(set).into(), is_shared: true };
+        let vip = Vip {
+            ports,
+            backends,
+            backend_sets: CLIENTS.map(set).into(),
+            is_shared: true,
+            lists_published: true,
+        };
         let mut entries = encode(vni, ip, &vip);
         assert_eq!(decode(vni, ip, &entries), Some(vip));
         assert_eq!(decode(vni, ip, &entries[1..]), None, "without the address itself");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::{Dockerd, EngineError};
-use crate::options::Options;
+use crate::options::{DOCKER_VNIS, Options};
 
 /// The label in which `docker stack deploy` names the stack.
 pub(super) const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -38,6 +38,8 @@ pub(crate) struct NetworkSpec {
     pub(crate) is_pending: bool,
     /// Whether it is of Docker's overlay driver, which gives containers no gateway.
     pub(crate) is_builtin: bool,
+    /// Its VNI, if it is the ingress network.
+    pub(crate) mesh_vni: Option<u32>,
     /// The stack that created it.
     pub(crate) stack: Option<String>,
 }
@@ -129,7 +131,12 @@ impl Dockerd {
             let driver = network.driver.unwrap_or_default();
             let (is_pending, is_builtin) = (driver.is_empty(), driver == "overlay");
             let stack = network.labels.and_then(|mut labels| labels.remove(STACK_LABEL));
-            Some((network.id?, NetworkSpec { name: network.name?, options, is_pending, is_builtin, stack }))
+            let vnis = network.options.as_ref().and_then(|options| options.get(DOCKER_VNIS));
+            let mesh_vni = vnis
+                .filter(|_| network.ingress == Some(true))
+                .and_then(|list| list.split(',').next()?.parse().ok());
+            let name = network.name?;
+            Some((network.id?, NetworkSpec { name, options, is_pending, is_builtin, mesh_vni, stack }))
         });
         Ok(specs.collect())
     }

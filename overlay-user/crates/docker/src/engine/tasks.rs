@@ -11,7 +11,9 @@ use serde::Deserialize;
 use super::{
     Dockerd, EngineError,
     specs::{ServiceSpec, Spec},
+    targets::TaskPorts,
 };
+use crate::options::Options;
 
 /// The tasks whose desired state is running: `{"desired-state":["running"]}`.
 const RUNNING_TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22running%22%5D%7D";
@@ -19,6 +21,8 @@ const RUNNING_TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22runni
 const STARTING: [&str; 5] = ["assigned", "accepted", "preparing", "ready", "starting"];
 /// The states of a service whose tasks are being replaced.
 const UPDATING: [&str; 2] = ["updating", "rollback_started"];
+/// The states of a service whose tasks have all been replaced.
+const COMPLETE: [&str; 2] = ["completed", "rollback_completed"];
 
 /// A service on a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +99,8 @@ struct VirtualIp {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Task {
+    #[serde(rename = "ID", default)]
+    id: String,
     #[serde(rename = "ServiceID", default)]
     service_id: String,
     status: Status,
@@ -121,51 +127,113 @@ struct Attachment {
 struct Network {
     #[serde(rename = "ID", default)]
     id: String,
+    #[serde(rename = "DriverState", default)]
+    driver: Driver,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Driver {
+    #[serde(rename = "Options", default)]
+    options: Option<BTreeMap<String, String>>,
 }
 
 impl Dockerd {
-    /// The services of the swarm; `None` if this is not a manager.
-    pub(crate) async fn services(&self) -> Result<Option<Services>, EngineError> {
+    /// The services of the swarm; `None` if this is not a manager. `ports` carries over from one listing to the next.
+    pub(crate) async fn services(&self, ports: &mut TaskPorts) -> Result<Option<Services>, EngineError> {
         if self.manager().is_none() {
             return Ok(None);
         }
         let services: Vec<Service> = self.list("services", "/services").await?;
-        let Services { mut served, mut requested, mut specs, mut is_converging } = Services::default();
-        let mut ids = BTreeMap::<_, Vec<_>>::new();
-        for mut service in services {
-            is_converging |= service.update.is_some_and(|update| UPDATING.contains(&update.state.as_str()));
-            specs.insert(service.spec.name.clone(), ServiceSpec::from(&service.spec));
-            let label = service.spec.labels.as_mut().and_then(|labels| labels.remove(PUBLISH_LABEL));
-            let mut mesh = service.endpoint.ports.unwrap_or_default();
-            mesh.retain(|port| port.publish_mode != "host" && port.published_port != 0);
-            if label.is_some() || !mesh.is_empty() {
-                requested.insert(service.spec.name.clone(), Requested { label, mesh, ids: BTreeSet::new() });
-            }
-            for vip in service.endpoint.vips.into_iter().flatten().filter(|vip| !vip.address.is_empty()) {
-                let Ok(id) = ServiceId::new(&vip.network, &service.spec.name) else { continue };
-                ids.entry((service.id.clone(), vip.network)).or_default().push(id.to_string());
-                if let Some(requested) = requested.get_mut(&service.spec.name) {
-                    requested.ids.insert(id.to_string());
-                }
-                served
-                    .insert(id.to_string(), SwarmService { vip: bare(&vip.address), tasks: BTreeSet::new() });
-            }
+        let mut all = Services::default();
+        for service in &services {
+            all.add(service);
         }
-        if served.is_empty() {
-            return Ok(Some(Services { served, requested, specs, is_converging: false }));
+        if all.served.is_empty() {
+            return Ok(Some(all));
         }
         let tasks: Vec<Task> = self.list("tasks", RUNNING_TASKS).await?;
-        is_converging |= tasks.iter().any(|task| STARTING.contains(&task.status.state.as_str()));
-        for task in tasks.into_iter().filter(|task| task.status.state == "running") {
-            for attachment in task.networks_attachments.into_iter().flatten() {
-                let key = (task.service_id.clone(), attachment.network.id);
-                for id in ids.get(&key).into_iter().flatten() {
-                    let Some(served) = served.get_mut(id) else { continue };
-                    served.tasks.extend(attachment.addresses.iter().flatten().take(1).map(|ip| bare(ip)));
-                }
+        all.is_converging = services.iter().any(|service| UPDATING.contains(&service.update_state()))
+            || tasks.iter().any(Task::is_starting);
+        let mut by_service = BTreeMap::<_, Vec<_>>::new();
+        for task in &tasks {
+            by_service.entry(&task.service_id).or_default().push(task);
+        }
+        ports.begin();
+        for service in &services {
+            all.add_backends(service, &by_service.remove(&service.id).unwrap_or_default(), ports);
+        }
+        Ok(Some(all))
+    }
+}
+
+impl Services {
+    fn add(&mut self, service: &Service) {
+        let name = &service.spec.name;
+        self.specs.insert(name.clone(), ServiceSpec::from(&service.spec));
+        let mut ids = BTreeSet::new();
+        for vip in service.endpoint.vips.iter().flatten().filter(|vip| !vip.address.is_empty()) {
+            let Ok(id) = ServiceId::new(&vip.network, name) else { continue };
+            ids.insert(id.to_string());
+            self.served
+                .insert(id.to_string(), SwarmService { vip: bare(&vip.address), tasks: BTreeSet::new() });
+        }
+        let label = service.spec.labels.as_ref().and_then(|labels| labels.get(PUBLISH_LABEL)).cloned();
+        let ports = service.endpoint.ports.iter().flatten();
+        let mesh: Vec<_> =
+            ports.filter(|port| port.publish_mode != "host" && port.published_port != 0).cloned().collect();
+        if label.is_some() || !mesh.is_empty() {
+            self.requested.insert(name.clone(), Requested { label, mesh, ids });
+        }
+    }
+
+    fn add_backends(&mut self, service: &Service, tasks: &[&Task], ports: &mut TaskPorts) {
+        let running = || tasks.iter().filter(|task| task.is_running());
+        let mut left_out = Vec::new();
+        if let Some(requested) = self.requested.get_mut(&service.spec.name)
+            && tasks.iter().any(|task| task.attachments().any(|attachment| attachment.network.publishes()))
+        {
+            for task in tasks.iter().filter(|task| task.is_starting() || task.is_running()) {
+                ports.record(&task.id, &requested.mesh, COMPLETE.contains(&service.update_state()));
+            }
+            left_out = ports
+                .settle(&mut requested.mesh, &running().map(|task| task.id.as_str()).collect::<Vec<_>>());
+        }
+        for attachment in
+            running().filter(|task| !left_out.contains(&task.id.as_str())).flat_map(|task| task.attachments())
+        {
+            let id = ServiceId::new(&attachment.network.id, &service.spec.name);
+            if let Some(served) = id.ok().and_then(|id| self.served.get_mut(&id.to_string())) {
+                served.tasks.extend(attachment.addresses.iter().flatten().take(1).map(|ip| bare(ip)));
             }
         }
-        Ok(Some(Services { served, requested, specs, is_converging }))
+    }
+}
+
+impl Service {
+    fn update_state(&self) -> &str {
+        self.update.as_ref().map_or("", |update| &update.state)
+    }
+}
+
+impl Task {
+    fn is_starting(&self) -> bool {
+        STARTING.contains(&self.status.state.as_str())
+    }
+
+    fn is_running(&self) -> bool {
+        self.status.state == "running"
+    }
+
+    fn attachments(&self) -> impl Iterator<Item = &Attachment> {
+        self.networks_attachments.iter().flatten()
+    }
+}
+
+impl Network {
+    /// Whether it has the option `publish`.
+    fn publishes(&self) -> bool {
+        let texts = self.driver.options.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
+        Options::read(texts).is_ok_and(|options| options.publish)
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) struct Swarm<'s> {
     pub(super) foreign: BTreeMap<&'s str, &'s str>,
     /// The services that the cluster has.
     pub(super) services: BTreeSet<&'s str>,
+    /// The VNI of the ingress network, once that is allocated.
+    pub(super) mesh_vni: Option<u32>,
 }
 
 /// A change of the published ports.
@@ -58,7 +60,8 @@ impl<'s> Swarm<'s> {
             existing.iter().filter_map(|port| Some((port.id.parse().ok()?, port))).collect();
         let is_unclear = |port: &PublishedInfo| {
             let name = service(&port.service);
-            claims.unclear.contains(name) && (!port.mesh || !self.services.contains(port.service.as_str()))
+            claims.unclear.contains(name)
+                && (port.mesh_vni.is_none() || !self.services.contains(port.service.as_str()))
         };
         let gone = existing
             .iter()
@@ -69,20 +72,23 @@ impl<'s> Swarm<'s> {
             let known = existing.get(at);
             // Docker's claim wins a conflict, and otherwise the current owner keeps the port.
             let is_owner = |one: &PublishedCreate| known.is_some_and(|known| known.service == one.service);
-            let Some((name, create)) = all.iter().min_by_key(|(_, one)| (!one.mesh, !is_owner(one))) else {
+            let Some((name, create)) =
+                all.iter().min_by_key(|(_, one)| (one.mesh_vni.is_none(), !is_owner(one)))
+            else {
                 continue;
             };
             let is_current = |known: &&PublishedInfo| {
                 is_owner(create)
                     && Some(known.target) == create.target
-                    && (known.mesh == create.mesh || !known.managed)
+                    && (known.mesh_vni == create.mesh_vni || !known.managed)
             };
             if !known.is_some_and(is_current) {
                 plan.steps.push(Step::Publish((*name).to_owned(), create.clone()));
             }
             let why = format!("port {at} is already used by service {}; choose another port", quoted(name));
             let others = all.iter().filter(|(other, one)| (other, one.target) != (name, create.target));
-            plan.problems.extend(others.map(|(other, one)| self.refusal(other, one.mesh, &why)));
+            plan.problems
+                .extend(others.map(|(other, one)| self.refusal(other, one.mesh_vni.is_some(), &why)));
         }
         plan.problems.extend(self.shadowed(&existing, &claims));
         plan
@@ -104,7 +110,7 @@ impl<'s> Swarm<'s> {
         }
         let mut ports = Vec::new();
         match requested.label.as_deref().map(read) {
-            Some(Ok(listed)) => ports.extend(listed.into_iter().map(|(at, target)| (at, target, false))),
+            Some(Ok(listed)) => ports.extend(listed.into_iter().map(|(at, target)| (at, target, None))),
             Some(Err(error)) => {
                 plan.problems.push(self.refusal(name, false, &error));
                 claims.unclear.insert(name);
@@ -114,17 +120,18 @@ impl<'s> Swarm<'s> {
         if publishes || egress.any(|(_, publishes)| publishes) {
             for port in &requested.mesh {
                 match self.check_return_path(requested, publishes).and_then(|()| node_port(port)) {
-                    Ok(at) => ports.push((at, port.target_port, true)),
+                    Ok(_) if self.mesh_vni.is_none() => plan.is_pending = true,
+                    Ok(at) => ports.push((at, port.target_port, self.mesh_vni)),
                     Err(why) => plan.problems.push(self.refusal(name, true, &why)),
                 }
             }
         }
-        for (at, target, mesh) in ports {
+        for (at, target, mesh_vni) in ports {
             claims
                 .ports
                 .entry(at)
                 .or_default()
-                .push((name, PublishedCreate { mesh, ..create(at, target, id) }));
+                .push((name, PublishedCreate { mesh_vni, ..create(at, target, id) }));
         }
     }
 
@@ -153,9 +160,9 @@ impl<'s> Swarm<'s> {
             .flat_map(|(name, requested)| requested.mesh.iter().map(move |port| (name, port)));
         let shadowed = |(name, port): (&String, &MeshPort)| {
             let at = node_port(port).ok()?;
-            let ours = existing.get(&at).filter(|ours| !ours.mesh)?;
-            let is_replaced =
-                ours.managed && claims.ports.get(&at).is_none_or(|all| all.iter().any(|(_, one)| one.mesh));
+            let ours = existing.get(&at).filter(|ours| ours.mesh_vni.is_none())?;
+            let is_replaced = ours.managed
+                && claims.ports.get(&at).is_none_or(|all| all.iter().any(|(_, one)| one.mesh_vni.is_some()));
             let message = format!(
                 "Docker's routing mesh has port {at} for service {}, so the published port of service {} gets no traffic",
                 quoted(name),
@@ -215,7 +222,7 @@ pub(super) fn create(at: NodePort, target: u16, service: &str) -> PublishedCreat
         service: service.to_owned(),
         target: Some(target),
         managed: true,
-        mesh: false,
+        mesh_vni: None,
     }
 }
 

@@ -26,7 +26,7 @@ fn published(id: &str, service: &str, target: u16, managed: bool) -> PublishedIn
         service: service.to_owned(),
         target,
         managed,
-        mesh: false,
+        mesh_vni: None,
         restricted: false,
         why: None,
     }
@@ -34,7 +34,14 @@ fn published(id: &str, service: &str, target: u16, managed: bool) -> PublishedIn
 
 fn planned(labels: &BTreeMap<String, Requested>, existing: &[PublishedInfo]) -> Plan {
     let foreign = [("m", "macvlan")].into();
-    Swarm { requested: labels, egress: NETWORKS.into(), foreign, services: SERVICES.into() }.plan(existing)
+    Swarm {
+        requested: labels,
+        egress: NETWORKS.into(),
+        foreign,
+        services: SERVICES.into(),
+        mesh_vni: Some(4096),
+    }
+    .plan(existing)
 }
 
 fn publishes(name: &str, port: &str, target: u16, service: &str) -> Step {
@@ -135,14 +142,15 @@ fn meshed(protocol: &str, label: Option<&str>, ids: &[&str]) -> BTreeMap<String,
 
 #[test]
 fn mesh_ports_are_published_only_in_a_network_with_the_option() {
-    let mesh = PublishedCreate { mesh: true, ..create("8080".parse().expect("a port"), 80, "p.web") };
+    let mesh =
+        PublishedCreate { mesh_vni: Some(4096), ..create("8080".parse().expect("a port"), 80, "p.web") };
     let step = [Step::Publish("web".to_owned(), mesh)];
     let by_label = [published("8080/tcp", "p.web", 80, true)];
     for (label, existing) in [(None, &[][..]), (Some("8080:80"), &by_label)] {
         let plan = planned(&meshed("tcp", label, &["n2.web", "p.web"]), existing);
         assert!(plan.steps == step && plan.problems.is_empty(), "{plan:?}");
     }
-    let current = [PublishedInfo { mesh: true, ..by_label[0].clone() }];
+    let current = [PublishedInfo { mesh_vni: Some(4096), ..by_label[0].clone() }];
     assert!(planned(&meshed("tcp", Some("http"), &["p.web"]), &current).steps.is_empty());
     let removed = planned(&labels(&[("web", "http", &["p.web"])]), &current);
     assert_eq!(removed.steps, [Step::Unpublish("8080/tcp".to_owned())]);

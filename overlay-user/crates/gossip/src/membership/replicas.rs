@@ -164,7 +164,7 @@ impl Replicated for PublishedRecord {
 
     /// On equal stamps the more complete replica wins, as for a network.
     fn supersedes(&self, other: &Self) -> bool {
-        let is_mesh = |record: &Self| record.value().is_some_and(|to| to.mesh);
+        let is_mesh = |record: &Self| record.value().is_some_and(|to| to.mesh_vni.is_some());
         (&self.stamp, is_mesh(self)) > (&other.stamp, is_mesh(other))
     }
 

@@ -25,6 +25,11 @@ impl Attributes {
         self.0.get(&kind).map(Vec::as_slice)
     }
 
+    /// Whether the value of an attribute contains these bytes.
+    pub(super) fn contains(&self, kind: u16, bytes: &[u8]) -> bool {
+        self.get(kind).is_some_and(|value| value.windows(bytes.len()).any(|part| part == bytes))
+    }
+
     /// The attributes nested in an attribute.
     pub(super) fn nested(&self, kind: u16) -> Option<Self> {
         Self::read(self.get(kind)?).ok()

@@ -78,7 +78,13 @@ impl<'a> ChainId<'a> {
 
     /// The message that appends a rule.
     pub(super) fn new_rule(self, rule: Rule) -> NfTablesMessage {
+        self.new_rule_before(rule, None)
+    }
+
+    /// Like `new_rule`, before the rule with the handle `next` if there is one.
+    pub(super) fn new_rule_before(self, rule: Rule, next: Option<u64>) -> NfTablesMessage {
         let mut attributes = self.rule_attributes();
+        attributes.extend(next.map(RuleAttribute::Position));
         attributes.extend([
             RuleAttribute::Expressions(rule.expressions.into_iter().map(Into::into).collect()),
             RuleAttribute::UserData(comment(rule.comment)),
@@ -141,7 +147,7 @@ pub(super) fn read() -> io::Result<Fingerprint> {
     let mut chains = chains(FAMILY)?;
     let own = [TABLE.as_bytes(), &[0]].concat();
     chains.retain(|chain| chain.get(CHAIN_TABLE) == Some(&own));
-    let rules = rules()?;
+    let rules = rules(TABLE)?;
     let flags = table.iter().find_map(|table| table.get(TABLE_FLAGS));
     let dormant = flags.is_some_and(|flags| flags.last() != Some(&0));
     Ok(Fingerprint { digest: digest_of(&chains, &rules), rules: if dormant { 0 } else { rules.len() } })
@@ -164,15 +170,15 @@ pub(super) fn generation() -> io::Result<u32> {
     number.map(u32::from_be_bytes).ok_or_else(|| Errno::PROTO.into())
 }
 
-/// The installed rules.
-fn rules() -> io::Result<Vec<Attributes>> {
-    let attributes = vec![RuleAttribute::Table(TABLE.to_owned())];
+/// The rules of a table in our family.
+pub(super) fn rules(table: &str) -> io::Result<Vec<Attributes>> {
+    let attributes = vec![RuleAttribute::Table(table.to_owned())];
     query(FAMILY, NfTablesMessage::GetRule(RuleMessage { attributes }), NLM_F_DUMP)
 }
 
 /// For each rule, whether the installed chain contains it.
 pub(super) fn has(chain: ChainId<'_>, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
-    let installed: BTreeSet<Vec<u8>> = rules()?.iter().map(canonical::of_rule).collect();
+    let installed: BTreeSet<Vec<u8>> = rules(TABLE)?.iter().map(canonical::of_rule).collect();
     let canonical = |rule| canonical::of_rule(&attributes(&chain.new_rule(rule)));
     Ok(desired.map(|rule| installed.contains(&canonical(rule))).collect())
 }
@@ -261,7 +267,10 @@ fn batch(family: NetfilterProtoFamily, messages: impl IntoIterator<Item = NfTabl
     let mut batch = packet(family, ControlMessage::BatchBegin, NF_TABLES, 0);
     while let Some(message) = messages.next() {
         let ack = if messages.peek().is_none() { NLM_F_ACK } else { 0 };
-        batch.extend(packet(family, message, 0, NLM_F_CREATE | NLM_F_APPEND | ack));
+        let is_inserted = matches!(&message, NfTablesMessage::NewRule(rule)
+            if rule.attributes.iter().any(|attribute| matches!(attribute, RuleAttribute::Position(_))));
+        let append = if is_inserted { 0 } else { NLM_F_APPEND };
+        batch.extend(packet(family, message, 0, NLM_F_CREATE | append | ack));
     }
     batch.extend(packet(family, ControlMessage::BatchEnd, NF_TABLES, 0));
     batch

@@ -2,7 +2,7 @@
 //!
 //! Most of a host's packets belong to an established connection or use none of our devices. They match few rules.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::borrow::Cow;
 
 use ipnet::IpNet;
 use netlink_packet_netfilter::nftables::InetHookNumber;
@@ -11,6 +11,7 @@ use overlay_model::cluster::Protocol;
 use super::{
     Interface, Rules, deny, forward_stats,
     marks::marks,
+    mesh,
     nat::{self, LOOPBACK},
     rule::{End, Rule, State},
 };
@@ -71,8 +72,8 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
     let to_mangled = mangled
         .iter()
         .map(|(iface, own)| Rule::new("into a network").oifname(&iface.device).go_to(&own.name));
-    let mesh: Vec<_> = rules.mesh_translations().map(|(_, port)| *port).collect();
-    let has_mesh = !mesh.is_empty();
+    let mesh: Vec<_> = rules.mesh_translations().copied().collect();
+    let (has_mesh, is_restricted) = (!mesh.is_empty(), mesh::jump(interfaces).is_some());
     let chains = [
         (
             has_mesh,
@@ -86,11 +87,12 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(rules))),
         unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), to_mangled.collect())),
         unless_empty(chain(POSTROUTING, base("nat", PostRouting, SNAT_PRIORITY), nat::postrouting(rules))),
-        (devices, chain(INWARD, None, inward(rules))),
+        (devices, chain(INWARD, None, inward(interfaces))),
         (denies, chain(deny::TAG, None, deny::tag(interfaces))),
         (denies, chain(deny::FILTER, None, deny::filter(interfaces))),
         (ports, chain(PUBLISHED, None, nat::published(translations))),
         (has_mesh, chain(MESH, None, nat::published(&mesh))),
+        (is_restricted, chain(mesh::FILTER, None, mesh::filter(interfaces))),
     ];
     let needed = chains.into_iter().filter_map(|(is_needed, chain)| is_needed.then_some(chain));
     needed.chain(mangled.into_iter().map(|(_, own)| own)).collect()
@@ -113,7 +115,8 @@ fn input(rules: &Rules) -> Vec<Rule> {
             .iter()
             .map(|at| Rule::new("allowed").iifname(&iface.device).port(at.protocol, at.port).accept())
     });
-    let first = [established(), Rule::new("neighbours").neighbour_discovery().accept()];
+    let neighbours = Rule::new("neighbours").neighbour_discovery().accept();
+    let first = mesh::jump(interfaces).into_iter().chain([established(), neighbours]);
     let closed = interfaces.iter().flat_map(|iface| {
         let rule = Rule::new("a port of the overlay").iifname(&iface.device);
         iface
@@ -126,7 +129,7 @@ fn input(rules: &Rules) -> Vec<Rule> {
         let rule = Rule::new("the host elsewhere").iifname(&iface.device);
         if iface.pods || iface.closed_ports.is_some() { rule.accept() } else { rule.drop_counted() }
     });
-    first.into_iter().chain(martians).chain(hosts).chain(allowed).chain(closed).chain(others).collect()
+    first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(others).collect()
 }
 
 /// Filters forwarded traffic.
@@ -173,13 +176,10 @@ fn forward(rules: &Rules) -> Vec<Rule> {
 }
 
 /// Filters new connections to containers.
-fn inward(rules: &Rules) -> Vec<Rule> {
-    let interfaces = &rules.interfaces;
-    let targets: BTreeSet<_> =
-        rules.mesh_translations().map(|(iface, port)| (&iface.device, port.protocol, port.to)).collect();
-    let mesh = targets.into_iter().map(|(device, protocol, to)| {
-        let rule = Rule::new("published for all networks").port(protocol, to.port()).daddr(to.ip());
-        rule.oifname(device).was_translated().accept()
+fn inward(interfaces: &[Interface]) -> Vec<Rule> {
+    let shared = interfaces.iter().filter(|iface| iface.shares_ports).flat_map(|iface| {
+        let rule = Rule::new("published for all networks").was_translated();
+        [rule.clone().oifname(&iface.device).accept(), rule.iifname(&iface.device).accept()]
     });
     let same = interfaces.iter().map(|iface| {
         Rule::new("published in its own network")
@@ -200,7 +200,7 @@ fn inward(rules: &Rules) -> Vec<Rule> {
         iface.unmigrated_pods.iter().map(move |subnet| rule.clone().in_subnet(End::Source, *subnet).accept())
     });
     let last = [Rule::new("published").was_translated().accept(), Rule::new("not published").drop_counted()];
-    same.chain(mesh).chain(others).chain(routed).chain(unmigrated).chain(last).collect()
+    same.chain(shared).chain(others).chain(routed).chain(unmigrated).chain(last).collect()
 }
 
 /// The chain that changes packets as they enter a network, if it needs one.

@@ -3,15 +3,16 @@
 //! A match loads a packet field into the first register and compares it. The first failed match ends the rule
 //! (`nft_do_chain`).
 
-use std::net::{IpAddr, SocketAddr};
+mod actions;
+
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
-    Bitwise, ChecksumType, Cmp, DataAttribute, Expressions, Immediate, Meta, MetaKey, Operator, Payload,
-    Register, Verdict, VerdictAttribute,
+    Bitwise, Cmp, DataAttribute, Expressions, Meta, MetaKey, Operator, Payload, Register,
 };
-use overlay_common::{header::protocol, tcp};
+use overlay_common::header::protocol;
 use overlay_model::cluster::Protocol;
 
 /// The first two registers (`NFT_REG_1`, `NFT_REG_2`).
@@ -21,8 +22,6 @@ const IFNAMSIZ: usize = 16;
 /// `NFPROTO_IPV4` and `NFPROTO_IPV6`.
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
-/// The offset of the checksum in an IPv4 header.
-const IPV4_CHECKSUM: u32 = 10;
 /// Headers that offsets count from (`enum nft_payload_bases`).
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
@@ -39,9 +38,6 @@ const IPS_CONFIRMED: u32 = 1 << 3;
 const FIB_ADDRESS_TYPE: u32 = 3;
 const FIB_DESTINATION: u32 = 1 << 1;
 const LOCAL: u32 = 2;
-/// What `rt` loads (`NFT_RT_TCPMSS`), and the type of TCP's MSS option.
-const RT_TCP_MSS: u32 = 3;
-const TCPOPT_MSS: u8 = 2;
 /// The ICMPv6 types of neighbour solicitation and advertisement (RFC 4861 sections 4.3 and 4.4).
 const NEIGHBOURS: [u8; 2] = [135, 136];
 
@@ -181,20 +177,6 @@ impl Rule {
             .compare(Operator::LessThanEqual, [last])
     }
 
-    /// Sets the TTL or hop limit of a packet of this family.
-    pub(super) fn set_ttl(self, is_ipv4: bool, ttl: u8) -> Self {
-        let mut write = vec![
-            Payload::SourceRegister(Register::Reg1),
-            Payload::Base(NETWORK_HEADER),
-            Payload::Offset(ttl_offset(is_ipv4)),
-            Payload::Len(1),
-        ];
-        if is_ipv4 {
-            write.extend([Payload::CsumType(ChecksumType::Inet), Payload::CsumOffset(IPV4_CHECKSUM)]);
-        }
-        self.push(load(Register::Reg1, vec![ttl])).push(Expressions::Payload(write))
-    }
-
     /// Matches neighbour solicitations and advertisements.
     pub(super) fn neighbour_discovery(self) -> Self {
         let [first, last] = NEIGHBOURS;
@@ -205,90 +187,14 @@ impl Rule {
             .compare(Operator::LessThanEqual, [last])
     }
 
-    /// Accepts the packet. This ends only our chain; other tables still see it (`nf_hook_slow`).
-    pub(super) fn accept(self) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Other(1))])
+    /// Matches bytes at an offset from the transport header.
+    pub(super) fn bytes_at(self, offset: u32, bytes: &[u8]) -> Self {
+        self.payload(TRANSPORT_HEADER, offset, bytes.len() as u32).compare(Operator::Equal, bytes)
     }
 
-    /// Counts the packet.
-    pub(super) fn counted(self) -> Self {
-        self.push(raw_expression("counter", &[]))
-    }
-
-    /// Counts and drops the packet.
-    pub(super) fn drop_counted(self) -> Self {
-        self.counted().verdict(vec![VerdictAttribute::Code(Verdict::Other(0))])
-    }
-
-    /// Continues in another chain, without returning.
-    pub(super) fn go_to(self, chain: &str) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Goto), VerdictAttribute::Chain(chain.to_owned())])
-    }
-
-    /// Continues in another chain, and then with the next rule.
-    pub(super) fn jump(self, chain: &str) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Jump), VerdictAttribute::Chain(chain.to_owned())])
-    }
-
-    /// Returns to the chain that has jumped here.
-    pub(super) fn back(self) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Return)])
-    }
-
-    /// Masquerades the connection to the output device's address.
-    pub(super) fn masquerade(self) -> Self {
-        self.push(raw_expression("masq", &[]))
-    }
-
-    /// Like `masquerade`, with a source port from `first` to `last`.
-    pub(super) fn masquerade_to(self, [first, last]: [u16; 2]) -> Self {
-        // NF_NAT_RANGE_PROTO_SPECIFIED
-        self.push(load(Register::Reg1, first.to_be_bytes().to_vec()))
-            .push(load(Register::Reg2, last.to_be_bytes().to_vec()))
-            .push(raw_expression("masq", &[2, REGISTERS[0], REGISTERS[1]]))
-    }
-
-    /// Sets the bits of the packet mark that are in `mask`, and keeps the others.
-    pub(super) fn mark(self, mask: u32, mark: u32) -> Self {
-        let set = vec![Meta::Key(MetaKey::Mark), Meta::SourceRegister(Register::Reg1)];
-        self.meta(MetaKey::Mark)
-            .bitwise((!mask).to_ne_bytes().to_vec(), mark.to_ne_bytes().to_vec())
-            .push(Expressions::Meta(set))
-    }
-
-    /// Lowers the MSS of a SYN or SYN-ACK to what its route allows: `tcp option maxseg size set rt mtu`.
-    pub(super) fn clamp_mss(self) -> Self {
-        let register = REGISTERS[0];
-        // NFTA_EXTHDR_OFFSET, _LEN, _OP (NFT_EXTHDR_OP_TCPOPT) and _SREG, after the option's type.
-        let field = [(3, 2), (4, 2), (6, 1), (7, register)];
-        let field = field.map(|(kind, value)| DefaultNla::new(kind, u32::to_be_bytes(value).to_vec()));
-        let attributes = [DefaultNla::new(2, vec![TCPOPT_MSS])].into_iter().chain(field).collect();
-        self.meta(MetaKey::L4Proto)
-            .compare(Operator::Equal, [protocol::TCP])
-            .payload(TRANSPORT_HEADER, tcp::FLAGS as u32, 1)
-            .masked(vec![tcp::SYN])
-            .compare(Operator::NotEqual, [0])
-            .push(raw_expression("rt", &[register, RT_TCP_MSS]))
-            // NFT_BYTEORDER_HTON, for one value of 2 bytes.
-            .push(raw_expression("byteorder", &[register, register, 1, 2, 2]))
-            .push(Expressions::Other { expression_type: "exthdr".to_owned(), attributes })
-    }
-
-    /// Translates the source of a connection in the family of `like` to its destination address.
-    pub(super) fn snat_to_daddr(self, like: IpAddr) -> Self {
-        // NFT_NAT_SNAT, with an address range of one element.
-        let nat = raw_expression("nat", &[0, family(like).into(), REGISTERS[0], REGISTERS[0]]);
-        self.address(End::Destination, like).push(nat)
-    }
-
-    /// Translates the connection's destination (DNAT).
-    pub(super) fn translate_to(self, to: SocketAddr) -> Self {
-        let [address, port] = REGISTERS;
-        // NFT_NAT_DNAT, with an address range and a port range of one element each.
-        let nat = raw_expression("nat", &[1, family(to.ip()).into(), address, address, port, port]);
-        self.push(load(Register::Reg1, octets(to.ip())))
-            .push(load(Register::Reg2, to.port().to_be_bytes().to_vec()))
-            .push(nat)
+    /// Like `bytes_at`, for the bits of one byte that are in `mask`.
+    pub(super) fn bits_at(self, offset: u32, mask: u8, bits: u8) -> Self {
+        self.payload(TRANSPORT_HEADER, offset, 1).masked(vec![mask]).compare(Operator::Equal, [bits])
     }
 
     fn push(mut self, expression: Expressions) -> Self {
@@ -351,20 +257,6 @@ impl Rule {
     fn has_any(self, bits: u32) -> Self {
         self.masked(bits.to_ne_bytes().to_vec()).compare(Operator::NotEqual, [0; 4])
     }
-
-    fn verdict(self, verdict: Vec<VerdictAttribute>) -> Self {
-        self.push(Expressions::Immediate(vec![
-            Immediate::DestinationRegister(Register::Verdict),
-            Immediate::Data(DataAttribute::Verdict(verdict)),
-        ]))
-    }
-}
-
-fn load(register: Register, value: Vec<u8>) -> Expressions {
-    Expressions::Immediate(vec![
-        Immediate::DestinationRegister(register),
-        Immediate::Data(DataAttribute::Value(value)),
-    ])
 }
 
 /// Builds an expression that the library has no type for. Its attributes are integers, numbered from 1.

@@ -6,6 +6,7 @@ use std::{
     str::FromStr,
 };
 
+use overlay_common::Vni;
 use overlay_util::{
     document::{DocumentError, Table},
     words::{list, quoted},
@@ -39,8 +40,15 @@ pub struct Published {
     pub port: u16,
     /// Whether it comes from a service label rather than from a user's request.
     pub managed: bool,
+    /// If it takes the place of the same port in Docker's routing mesh: the VNI of the ingress network.
+    pub mesh_vni: Option<Vni>,
+}
+
+impl Published {
     /// Whether it takes the place of the same port in Docker's routing mesh.
-    pub mesh: bool,
+    pub const fn is_mesh(&self) -> bool {
+        self.mesh_vni.is_some()
+    }
 }
 
 /// Why a port cannot be published, and the remedy.
@@ -134,6 +142,18 @@ impl Cluster {
             || self.published.values().any(|published| published.service.network() == network)
     }
 
+    /// Whether a service's published ports keep their numbers on the way to its VIPs, and become the targets only at the
+    /// backends. The host's firewall then sees the same ports as with Docker's routing mesh.
+    pub fn keeps_published_ports(&self, id: &ServiceId) -> bool {
+        self.networks.get(id.network()).is_some_and(|network| network.publish)
+            && self.services.get(id).is_some_and(|service| service.ports.is_empty())
+    }
+
+    /// The port on a service's VIPs that a published port forwards to.
+    pub fn vip_port(&self, at: NodePort, to: &Published) -> u16 {
+        if self.keeps_published_ports(&to.service) { at.port } else { to.port }
+    }
+
     /// Whether each node has a host endpoint in the network.
     pub fn has_hosts(&self, network: &Network) -> bool {
         network.host || network.egress || self.is_published(&network.name)
@@ -164,7 +184,7 @@ pub(super) fn read_all(
                         service: id.clone(),
                         port: port.target,
                         managed: false,
-                        mesh: false,
+                        mesh_vni: None,
                     });
                 }
                 Entry::Occupied(taken) => {

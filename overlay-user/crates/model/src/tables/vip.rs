@@ -7,7 +7,7 @@ use std::{
 
 use overlay_common::MacAddr;
 
-use crate::cluster::{Protocol, ServicePort};
+use crate::cluster::{NodePort, Protocol, Published, ServicePort};
 
 /// The backends of a VIP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub struct Vip {
     /// Whether the address has other uses, so that only the ports of `backend_sets` are translated and none is
     /// rejected. Only for addresses behind the gateway.
     pub is_shared: bool,
+    /// Whether the clients of published ports reach only the `backend_sets` for `Clients::External`.
+    pub lists_published: bool,
 }
 
 impl Vip {
@@ -28,6 +30,16 @@ impl Vip {
     pub fn size(&self) -> usize {
         self.backends.len()
             + self.backend_sets.values().map(|set| set.backends.len() + set.draining.len()).sum::<usize>()
+    }
+
+    /// Leads the clients of each published port from that number to its target on the backends.
+    pub(super) fn list_published<'c>(&mut self, ports: impl Iterator<Item = (&'c NodePort, &'c Published)>) {
+        self.lists_published = true;
+        for (at, to) in ports {
+            let key = BackendSetKey { protocol: at.protocol, port: at.port, clients: Clients::External };
+            let backends = self.backends.iter().map(|(ip, mac)| ((*ip, to.port).into(), *mac)).collect();
+            self.backend_sets.insert(key, BackendSet { backends, ..BackendSet::default() });
+        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! The cause of a probe that a node has dropped.
 
-use overlay_api::types::Flow;
+use overlay_api::types::{EndpointInfo, Flow};
 use overlay_common::DropReason;
 use overlay_model::problem::ProblemCode;
 
 use super::{Cause, Evidence, OF_EGRESS, OF_PATH, Path, contains, label, no_route, of_dead_nodes};
-use crate::cli::container::name;
+use crate::cli::{container::name, explain::evidence::Labels};
 
 pub(super) fn find(path: &Path, evidence: &Evidence, flow: &Flow, to: &str) -> Cause {
     // A node's problem is the cause of such a drop.
@@ -26,17 +26,17 @@ pub(super) fn find(path: &Path, evidence: &Evidence, flow: &Flow, to: &str) -> C
         }),
         _ => None,
     };
-    problem.unwrap_or_else(|| of_drop(path, flow))
+    problem.unwrap_or_else(|| of_drop(path, flow, evidence.labels.as_ref()))
 }
 
-fn of_drop(path: &Path, flow: &Flow) -> Cause {
+fn of_drop(path: &Path, flow: &Flow, labels: Option<&Labels>) -> Cause {
     let (from, node, code) = (name(&path.from), &flow.node, flow.reason.as_deref().unwrap_or_default());
     let (sender, to) =
         (flow.source.name.as_deref().unwrap_or(from), flow.destination.name.as_ref().unwrap_or(&path.to));
     let reason = DropReason::ALL.into_iter().find(|reason| reason.name() == code);
     let general = format!("node {node} drops {}", reason.map_or(code, |reason| reason.describe()));
     let (message, remedy) = match code {
-        "policy_ingress" | "policy_egress" => of_policy(flow, from, to),
+        "policy_ingress" | "policy_egress" => of_policy(flow, from, to, labels),
         "no_backend" if path.service.as_ref().is_some_and(|service| service.backends.is_empty()) => (
             format!("service {to} has no backend"),
             "start its containers, or correct its selector".to_owned(),
@@ -68,7 +68,7 @@ fn of_drop(path: &Path, flow: &Flow) -> Cause {
     Cause::new(code, message, remedy)
 }
 
-fn of_policy(flow: &Flow, from: &str, to: &str) -> (String, String) {
+fn of_policy(flow: &Flow, from: &str, to: &str, labels: Option<&Labels>) -> (String, String) {
     let (node, policy) = (&flow.node, flow.policy.as_deref().unwrap_or("(deleted)"));
     let port = flow
         .destination
@@ -86,11 +86,28 @@ fn of_policy(flow: &Flow, from: &str, to: &str) -> (String, String) {
         ),
         None => (
             format!("on node {node}, policy {policy} has no rule that allows {what}"),
-            format!(
-                "add one that allows {} {} at {port}",
-                if is_ingress { "from" } else { "to" },
-                if is_ingress { from } else { to }
-            ),
+            labels.and_then(|labels| label_remedy(labels, flow, is_ingress, &port)).unwrap_or_else(|| {
+                let (side, peer) = if is_ingress { ("from", from) } else { ("to", to) };
+                format!("add one that allows {side} {peer} at {port}")
+            }),
         ),
     }
+}
+
+/// The command that adds a rule to a label. A label holds all rules of its kind, so it repeats those in effect.
+fn label_remedy(labels: &Labels, flow: &Flow, is_ingress: bool, port: &str) -> Option<String> {
+    let Labels { service, text, peer } = labels;
+    let (key, rules, end) = if is_ingress {
+        ("from", &text.allow_from, &flow.source)
+    } else {
+        ("to", &text.allow_to, &flow.destination)
+    };
+    let peer = match peer {
+        Some(EndpointInfo { service: Some(service), .. }) => format!("service:{service}"),
+        Some(EndpointInfo { name: Some(name), .. }) => format!("endpoint:{name}"),
+        _ => end.ip?.to_string(),
+    };
+    let kept = Some(rules.as_ref()?).filter(|rules| *rules != "none").map(|rules| format!("{rules}, "));
+    let label = format!("overlay.allow-{key}={}{peer} {port}", kept.unwrap_or_default());
+    Some(format!("on a manager, run: docker service update --label-add '{label}' {service}"))
 }

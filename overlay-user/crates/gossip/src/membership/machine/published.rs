@@ -1,5 +1,6 @@
 //! Publishing and unpublishing service ports.
 
+use overlay_common::Vni;
 use overlay_model::cluster::{NodePort, Published, ServiceId, check_published, error::MembershipError};
 
 use super::Machine;
@@ -38,7 +39,7 @@ impl Machine {
             service: to.service.clone(),
             port: to.port,
             managed: to.managed,
-            mesh: to.mesh,
+            mesh_vni: to.mesh_vni.map(Vni::get),
         };
         self.publish_forward(at, Some(forward))
     }

@@ -27,15 +27,16 @@ pub struct Forward {
     /// Whether a service label published it, rather than a user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub managed: bool,
-    /// Whether it takes the place of the same port in Docker's routing mesh.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mesh: bool,
+    /// If it takes the place of the same port in Docker's routing mesh: the VNI of the ingress network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh_vni: Option<u32>,
 }
 
 impl Forward {
     /// The target without the VNI.
     pub fn published(&self) -> Published {
-        Published { service: self.service.clone(), port: self.port, managed: self.managed, mesh: self.mesh }
+        let mesh_vni = self.mesh_vni.and_then(|vni| Vni::new(vni).ok());
+        Published { service: self.service.clone(), port: self.port, managed: self.managed, mesh_vni }
     }
 }
 

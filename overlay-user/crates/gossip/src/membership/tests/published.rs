@@ -10,7 +10,7 @@ fn port(text: &str) -> NodePort {
 }
 
 fn to(service: &str) -> Published {
-    Published { service: service.parse().expect("an ID"), port: 80, managed: false, mesh: false }
+    Published { service: service.parse().expect("an ID"), port: 80, managed: false, mesh_vni: None }
 }
 
 fn serve(machine: &mut Machine, name: &str, ports: &[&str]) {

@@ -115,6 +115,17 @@ impl Selector {
             || matches!(self, Self::Endpoint(name) if endpoint.former_names.contains(name))
     }
 
+    /// Whether it selects the backends of a Swarm service, as far as the service's name tells.
+    pub(crate) fn names_service(&self, service: &str) -> bool {
+        match self {
+            Self::Service(name) => name == service,
+            Self::Stack(stack) => {
+                service.strip_prefix(stack.as_str()).is_some_and(|rest| rest.starts_with('_'))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether it selects an endpoint of the cluster.
     pub fn selects(&self, cluster: &Cluster, endpoint: &Endpoint) -> bool {
         match self {

@@ -246,7 +246,10 @@ impl Tables {
             let addresses = backends.iter().filter_map(|(_, backend)| Some((address(backend)?, backend.mac)));
             let mut ports = service.ports.clone();
             ports.sort_unstable();
-            let entry = Vip { ports, backends: addresses.collect(), ..Vip::default() };
+            let mut entry = Vip { ports, backends: addresses.collect(), ..Vip::default() };
+            if cluster.keeps_published_ports(id) {
+                entry.list_published(cluster.published.iter().filter(|(_, to)| to.service == *id));
+            }
             let (mac, named) = (vip_mac(*vip), !service.ports.is_empty());
             let derived = DerivedIps { ipv4: vip.is_ipv4(), link_local: false };
             if vip.is_ipv6() {

@@ -111,7 +111,7 @@ impl State {
                 let address =
                     if vip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
                 let target = PublishedTarget {
-                    vip: (*vip, to.port).into(),
+                    vip: (*vip, cluster.vip_port(*at, to)).into(),
                     host_port: host.ifindex,
                     mtu: 0,
                     vni: None,

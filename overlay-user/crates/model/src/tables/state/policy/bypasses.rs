@@ -27,16 +27,17 @@ impl State {
     pub fn restricted_mesh_services(&self) -> BTreeSet<&ServiceId> {
         let Some(cluster) = self.cluster() else { return BTreeSet::new() };
         let mut services: BTreeSet<_> =
-            cluster.published.values().filter(|to| to.mesh).map(|to| &to.service).collect();
+            cluster.published.values().filter(|to| to.is_mesh()).map(|to| &to.service).collect();
         let has_rules = |policy: &&Policy| {
             !policy.audit && !policy.ingress.is_empty() && policy.subjects != Selector::Unidentified
         };
+        let policies: Vec<_> = cluster.policies.values().filter(has_rules).collect();
         services.retain(|service| {
-            backends(cluster, service).any(|endpoint| {
-                let mut policies = cluster.policies.values().filter(has_rules);
-                policies.any(|policy| {
-                    policy.network == endpoint.network && policy.subjects.selects(cluster, endpoint)
-                })
+            let mut policies = policies.iter().filter(|policy| policy.network == service.network());
+            // By name, the rules apply before the first task exists.
+            policies.any(|policy| {
+                policy.subjects.names_service(service.name())
+                    || backends(cluster, service).any(|endpoint| policy.subjects.selects(cluster, endpoint))
             })
         });
         services

@@ -1,0 +1,70 @@
+//! Follows the target ports of a service's tasks through an update that changes them.
+//!
+//! A task keeps the ports that its service had when it was created, but the engine does not list them. Like the routing
+//! mesh, we forward to the earlier tasks until one with the new target runs, and then only to those with it.
+
+use std::collections::BTreeMap;
+
+use super::MeshPort;
+
+/// The ports of each task, by its ID.
+#[derive(Debug, Default)]
+pub(crate) struct TaskPorts {
+    listed: BTreeMap<String, Vec<MeshPort>>,
+    previous: BTreeMap<String, Vec<MeshPort>>,
+}
+
+impl TaskPorts {
+    /// Begins a listing. The next one forgets the tasks that this one does not record.
+    pub(super) fn begin(&mut self) {
+        self.previous = std::mem::take(&mut self.listed);
+    }
+
+    /// Records a task. It has its service's `ports` if it is new, or if the service's last update `is_complete`.
+    pub(super) fn record(&mut self, task: &str, ports: &[MeshPort], is_complete: bool) {
+        let known = self.previous.remove(task).filter(|_| !is_complete);
+        self.listed.insert(task.to_owned(), known.unwrap_or_else(|| ports.to_vec()));
+    }
+
+    /// Sets the targets of a service's `ports` to those of its `running` tasks, and returns the tasks that have others.
+    pub(super) fn settle<'t>(&self, ports: &mut [MeshPort], running: &[&'t str]) -> Vec<&'t str> {
+        let target = |task: &str, port: &MeshPort| {
+            let mut own = self.listed.get(task).into_iter().flatten();
+            let same =
+                own.find(|own| (&own.protocol, own.published_port) == (&port.protocol, port.published_port));
+            same.map_or(port.target_port, |own| own.target_port)
+        };
+        let fits =
+            |task: &str, ports: &[MeshPort]| ports.iter().all(|port| target(task, port) == port.target_port);
+        if let Some(earlier) = running.first().filter(|_| !running.iter().any(|task| fits(task, ports))) {
+            for port in &mut *ports {
+                port.target_port = target(earlier, port);
+            }
+        }
+        running.iter().copied().filter(|task| !fits(task, ports)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_target_changes_when_the_first_new_task_runs() {
+        let mut tasks = TaskPorts::default();
+        let mut list = |target_port, listed: &[&'static str], running: &[&'static str], is_complete| {
+            let mut ports = [MeshPort { published_port: 443, target_port, ..MeshPort::default() }];
+            tasks.begin();
+            for task in listed {
+                tasks.record(task, &ports, is_complete);
+            }
+            let left_out = tasks.settle(&mut ports, running);
+            (ports[0].target_port, left_out)
+        };
+        assert_eq!(list(80, &["old"], &["old"], true), (80, vec![]));
+        assert_eq!(list(81, &["old", "new"], &["old"], false), (80, vec![]));
+        assert_eq!(list(81, &["old", "new"], &["old", "new"], false), (81, vec!["old"]));
+        assert_eq!(list(80, &["old", "new"], &["old", "new"], false), (80, vec!["new"]), "a rollback");
+        assert_eq!(list(80, &["new"], &["new"], true), (80, vec![]));
+    }
+}

@@ -1,0 +1,136 @@
+//! What a rule does to a packet that matches.
+
+use std::net::{IpAddr, SocketAddr};
+
+use netlink_packet_core::DefaultNla;
+use netlink_packet_netfilter::nftables::{
+    ChecksumType, DataAttribute, Expressions, Immediate, Meta, MetaKey, Operator, Payload, Register, Verdict,
+    VerdictAttribute,
+};
+use overlay_common::{header::protocol, tcp};
+
+use super::{
+    End, NETWORK_HEADER, REGISTERS, Rule, TRANSPORT_HEADER, family, octets, raw_expression, ttl_offset,
+};
+
+/// The offset of the checksum in an IPv4 header.
+const IPV4_CHECKSUM: u32 = 10;
+/// What `rt` loads (`NFT_RT_TCPMSS`), and the type of TCP's MSS option.
+const RT_TCP_MSS: u32 = 3;
+const TCPOPT_MSS: u8 = 2;
+
+impl Rule {
+    /// Sets the TTL or hop limit of a packet of this family.
+    pub(in crate::firewall) fn set_ttl(self, is_ipv4: bool, ttl: u8) -> Self {
+        let mut write = vec![
+            Payload::SourceRegister(Register::Reg1),
+            Payload::Base(NETWORK_HEADER),
+            Payload::Offset(ttl_offset(is_ipv4)),
+            Payload::Len(1),
+        ];
+        if is_ipv4 {
+            write.extend([Payload::CsumType(ChecksumType::Inet), Payload::CsumOffset(IPV4_CHECKSUM)]);
+        }
+        self.push(load(Register::Reg1, vec![ttl])).push(Expressions::Payload(write))
+    }
+
+    /// Accepts the packet. This ends only our chain; other tables still see it (`nf_hook_slow`).
+    pub(in crate::firewall) fn accept(self) -> Self {
+        self.verdict(vec![VerdictAttribute::Code(Verdict::Other(1))])
+    }
+
+    /// Counts the packet.
+    pub(in crate::firewall) fn counted(self) -> Self {
+        self.push(raw_expression("counter", &[]))
+    }
+
+    /// Counts and drops the packet.
+    pub(in crate::firewall) fn drop_counted(self) -> Self {
+        self.counted().verdict(vec![VerdictAttribute::Code(Verdict::Other(0))])
+    }
+
+    /// Continues in another chain, without returning.
+    pub(in crate::firewall) fn go_to(self, chain: &str) -> Self {
+        self.verdict(vec![VerdictAttribute::Code(Verdict::Goto), VerdictAttribute::Chain(chain.to_owned())])
+    }
+
+    /// Continues in another chain, and then with the next rule.
+    pub(in crate::firewall) fn jump(self, chain: &str) -> Self {
+        self.verdict(vec![VerdictAttribute::Code(Verdict::Jump), VerdictAttribute::Chain(chain.to_owned())])
+    }
+
+    /// Returns to the chain that has jumped here.
+    pub(in crate::firewall) fn back(self) -> Self {
+        self.verdict(vec![VerdictAttribute::Code(Verdict::Return)])
+    }
+
+    /// Masquerades the connection to the output device's address.
+    pub(in crate::firewall) fn masquerade(self) -> Self {
+        self.push(raw_expression("masq", &[]))
+    }
+
+    /// Like `masquerade`, with a source port from `first` to `last`.
+    pub(in crate::firewall) fn masquerade_to(self, [first, last]: [u16; 2]) -> Self {
+        // NF_NAT_RANGE_PROTO_SPECIFIED
+        self.push(load(Register::Reg1, first.to_be_bytes().to_vec()))
+            .push(load(Register::Reg2, last.to_be_bytes().to_vec()))
+            .push(raw_expression("masq", &[2, REGISTERS[0], REGISTERS[1]]))
+    }
+
+    /// Sets the bits of the packet mark that are in `mask`, and keeps the others.
+    pub(in crate::firewall) fn mark(self, mask: u32, mark: u32) -> Self {
+        let set = vec![Meta::Key(MetaKey::Mark), Meta::SourceRegister(Register::Reg1)];
+        self.meta(MetaKey::Mark)
+            .bitwise((!mask).to_ne_bytes().to_vec(), mark.to_ne_bytes().to_vec())
+            .push(Expressions::Meta(set))
+    }
+
+    /// Lowers the MSS of a SYN or SYN-ACK to what its route allows: `tcp option maxseg size set rt mtu`.
+    pub(in crate::firewall) fn clamp_mss(self) -> Self {
+        let register = REGISTERS[0];
+        // NFTA_EXTHDR_OFFSET, _LEN, _OP (NFT_EXTHDR_OP_TCPOPT) and _SREG, after the option's type.
+        let field = [(3, 2), (4, 2), (6, 1), (7, register)];
+        let field = field.map(|(kind, value)| DefaultNla::new(kind, u32::to_be_bytes(value).to_vec()));
+        let attributes = [DefaultNla::new(2, vec![TCPOPT_MSS])].into_iter().chain(field).collect();
+        self.meta(MetaKey::L4Proto)
+            .compare(Operator::Equal, [protocol::TCP])
+            .payload(TRANSPORT_HEADER, tcp::FLAGS as u32, 1)
+            .masked(vec![tcp::SYN])
+            .compare(Operator::NotEqual, [0])
+            .push(raw_expression("rt", &[register, RT_TCP_MSS]))
+            // NFT_BYTEORDER_HTON, for one value of 2 bytes.
+            .push(raw_expression("byteorder", &[register, register, 1, 2, 2]))
+            .push(Expressions::Other { expression_type: "exthdr".to_owned(), attributes })
+    }
+
+    /// Translates the source of a connection in the family of `like` to its destination address.
+    pub(in crate::firewall) fn snat_to_daddr(self, like: IpAddr) -> Self {
+        // NFT_NAT_SNAT, with an address range of one element.
+        let nat = raw_expression("nat", &[0, family(like).into(), REGISTERS[0], REGISTERS[0]]);
+        self.address(End::Destination, like).push(nat)
+    }
+
+    /// Translates the connection's destination (DNAT).
+    pub(in crate::firewall) fn translate_to(self, to: SocketAddr) -> Self {
+        let [address, port] = REGISTERS;
+        // NFT_NAT_DNAT, with an address range and a port range of one element each.
+        let nat = raw_expression("nat", &[1, family(to.ip()).into(), address, address, port, port]);
+        self.push(load(Register::Reg1, octets(to.ip())))
+            .push(load(Register::Reg2, to.port().to_be_bytes().to_vec()))
+            .push(nat)
+    }
+
+    fn verdict(self, verdict: Vec<VerdictAttribute>) -> Self {
+        self.push(Expressions::Immediate(vec![
+            Immediate::DestinationRegister(Register::Verdict),
+            Immediate::Data(DataAttribute::Verdict(verdict)),
+        ]))
+    }
+}
+
+fn load(register: Register, value: Vec<u8>) -> Expressions {
+    Expressions::Immediate(vec![
+        Immediate::DestinationRegister(register),
+        Immediate::Data(DataAttribute::Value(value)),
+    ])
+}
