@@ -95,7 +95,7 @@ impl Bench {
     /// Whether Docker's plugin is measured.
     fn with_plugin(self, arguments: &[String]) -> bool {
         match self {
-            Self::Paths => includes_mode(arguments, "swarm"),
+            Self::Paths => ["swarm", "publish"].iter().any(|mode| includes_mode(arguments, mode)),
             Self::Attach => true,
             Self::Prog | Self::Scale | Self::Nodes | Self::Storm | Self::Report => false,
         }

@@ -65,8 +65,8 @@ pub(crate) struct Options {
     /// Tiers vm and encryption: run on this kernel only.
     #[arg(long, value_name = "SERIES", value_parser = vm::SERIES)]
     kernel: Option<String>,
-    /// Tier vm: run only the tests that need the Docker engine.
-    #[arg(long, conflicts_with_all = ["full", "accept"])]
+    /// Tier vm: run only the tests that need the Docker engine; with --full, the differential cases that need IPVS.
+    #[arg(long, conflicts_with = "accept")]
     services: bool,
     /// Tiers kubernetes and release: run only these steps, as in `--steps cluster_ip,node_port`.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]

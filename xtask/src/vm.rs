@@ -45,7 +45,7 @@ const NETNS_FULL: [&str; 7] = [
     "multicast::only_group_members",
 ];
 /// The docker modules that need IPVS or WireGuard, which many hosts' kernels lack.
-const DOCKER: [&str; 3] = ["encrypted::", "ipvs::", "publish::mesh::"];
+const DOCKER: [&str; 4] = ["encrypted::", "ipvs::", "publish::mesh::", "publish::stacks::the_proxy"];
 /// The encryption modules that run on the newest kernel. The others run on 6.12 at the same time.
 const ENCRYPTION_ON_NEWEST: [&str; 1] = ["joined::"];
 /// Kernel modules that the encryption tests need: WireGuard, NAT and SCTP.
@@ -68,6 +68,8 @@ const SETUPS: &str = "OVERLAY_TEST_SETUPS";
 /// The variables that replace `DOCKER`: with cases of the differential test, or with other modules.
 const CASES: &str = "OVERLAY_TEST_CASES";
 const MODULES: &str = "OVERLAY_TEST_MODULES";
+/// The cases that need IPVS.
+const IPVS_CASES: &str = "ipvs_";
 /// The tests that are not run, and why.
 const NOT_RUN: &str = "not run: prog's 200 000 mutated packets (use --full), and the netns and peer tests that are slow \
                         under emulation or need tshark";
@@ -101,7 +103,11 @@ pub(crate) fn run(full: bool, accept: bool, services: bool, only: Option<&str>) 
     if services {
         let series = SERIES.into_iter().find(|series| only.is_none_or(|only| only == *series));
         let kernel = series.map(Kernel::of).transpose()?.flatten();
-        return services_on(&kernel.context("apt has no cloud-amd64 kernel of that series")?);
+        let cases = std::env::var(CASES).ok().or_else(|| full.then(|| IPVS_CASES.to_owned()));
+        return services_on(
+            &kernel.context("apt has no cloud-amd64 kernel of that series")?,
+            cases.as_deref(),
+        );
     }
     let runs = runs(full);
     let tests = binaries(&runs, &mut total)?;
@@ -126,7 +132,10 @@ pub(crate) fn run(full: bool, accept: bool, services: bool, only: Option<&str>) 
     }
     budget::check(outcomes, accept, &mut total)?;
     if let Some(kernel) = first {
-        total.add(services_on(&kernel)?);
+        total.add(services_on(&kernel, None)?);
+        if full {
+            total.add(services_on(&kernel, Some(IPVS_CASES))?);
+        }
     }
     Ok(total)
 }
@@ -192,13 +201,14 @@ pub(crate) fn hosts(seed: Option<u64>) -> Result<Count> {
     Ok(total)
 }
 
-/// Runs the Docker tests that need IPVS (to compare our services with Docker's own) or WireGuard.
-fn services_on(kernel: &Kernel) -> Result<Count> {
+/// Runs the Docker tests that need IPVS (to compare our services with Docker's own) or WireGuard, or else these
+/// `cases` of the differential test.
+fn services_on(kernel: &Kernel, cases: Option<&str>) -> Result<Count> {
     let mut total = Count::default();
     let tests = binaries(&[("docker", Filters::only(&DOCKER))], &mut total)?;
     let test = tests.last().context("cargo built no test")?;
-    let (cases, filters) = match (std::env::var(CASES), std::env::var(MODULES)) {
-        (Ok(cases), _) => (format!("{CASES}='{cases}' "), "differential::both".to_owned()),
+    let (cases, filters) = match (cases, std::env::var(MODULES)) {
+        (Some(cases), _) => (format!("{CASES}='{cases}' "), "differential::both".to_owned()),
         (_, modules) => (String::new(), modules.unwrap_or_else(|_| DOCKER.join(" "))),
     };
     let command = format!("{cases}'{}' --test-threads=1 --nocapture {filters}", test.1.display());

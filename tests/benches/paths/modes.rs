@@ -16,6 +16,7 @@ mod ours;
 mod pair;
 mod policy;
 mod programs;
+mod published;
 mod redirect;
 mod routed;
 mod swarm;
@@ -31,13 +32,15 @@ pub(crate) use self::{
 };
 
 /// The names of all modes, in the order of the report.
-pub(crate) const ALL: [&str; 28] = [
+pub(crate) const ALL: [&str; 30] = [
     "hosts",
     "routed",
     "redirect",
     "headers",
     "docker",
     "swarm",
+    "mesh",
+    "publish",
     "bridge",
     "flannel",
     "cilium",
@@ -62,7 +65,9 @@ pub(crate) const ALL: [&str; 28] = [
     "secret",
 ];
 /// Modes that run only on request. The last three encrypt.
-pub(crate) const OPT_IN: [&str; 14] = [
+pub(crate) const OPT_IN: [&str; 16] = [
+    "mesh",
+    "publish",
     "direct",
     "fastest",
     "translated",
@@ -79,7 +84,7 @@ pub(crate) const OPT_IN: [&str; 14] = [
     "secret",
 ];
 /// The modes that share the Docker engines.
-pub(crate) const IN_DOCKER: [&str; 2] = ["docker", "swarm"];
+pub(crate) const IN_DOCKER: [&str; 4] = ["docker", "swarm", "mesh", "publish"];
 
 /// The client and server of a workload.
 #[derive(Clone, Debug)]
@@ -112,6 +117,10 @@ pub(crate) trait Mode {
     fn path_packets(&self) -> Result<u64>;
     /// Devices and programs of the path, in one line.
     fn path(&self) -> String;
+    /// Whether a ping takes the path.
+    fn carries_icmp(&self) -> bool {
+        true
+    }
     /// Checks what `path_packets` cannot show.
     fn check(&self) -> Result<()> {
         Ok(())
@@ -133,6 +142,8 @@ pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mo
         "headers" => Box::new(headers::start()?),
         "docker" => Box::new(docker::Docker::start(shared)?),
         "swarm" => Box::new(swarm::Swarm::start(shared)?),
+        "mesh" => Box::new(published::Published::mesh(shared)?),
+        "publish" => Box::new(published::Published::ours(shared)?),
         "bridge" => Box::new(bridge::start()?),
         "flannel" => Box::new(flannel::start()?),
         "cilium" => Box::new(cilium::start()?),

@@ -26,7 +26,8 @@ pub(crate) struct Options {
     /// Measure only these modes, separated by commas: hosts, routed, redirect, headers, docker, swarm, bridge, flannel,
     /// cilium, service, joined, ours, netkit, docker0, egress. `docker` is Docker's built-in overlay driver and `swarm`
     /// is our plugin on the same engines. `service` goes through a service VIP, `joined` between two routed networks,
-    /// `egress` to an external host, and `docker0` to that host through Docker's bridge. These run only if listed: `netkit`
+    /// `egress` to an external host, and `docker0` to that host through Docker's bridge. These run only if listed:
+    /// `mesh` and `publish` (a published Swarm port, through Docker's routing mesh and through the plugin), `netkit`
     /// (containers on netkit), `direct` (direct routing), `fastest` and `translated` (those routing modes),
     /// `translated-service`, `translated-policy`, `xdp` (`underlay_mode = "xdp"`), `hosts-xdp` (the hosts
     /// themselves, beside that XDP program), `policy` and `policy-10k` (a network policy that allows 10 or 10 000 peers),

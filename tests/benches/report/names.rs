@@ -15,6 +15,8 @@ pub(crate) fn of_mode(mode: &str) -> Result<&'static str> {
         "xdp" => "overlay, VXLAN with XDP",
         "netkit" => "overlay, VXLAN with netkit",
         "swarm" => "overlay, as a Swarm plugin",
+        "publish" => "overlay, `-o publish`",
+        "mesh" => "Docker's routing mesh",
         "service" => "overlay, through a VIP",
         "joined" => "overlay, between routed networks",
         "egress" => "overlay, egress",

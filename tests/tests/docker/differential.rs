@@ -29,7 +29,7 @@ use crate::{
 };
 
 const TEST: &str = "differential::both_drivers_behave_alike";
-/// Selects cases by name, separated by commas.
+/// Selects cases by the beginnings of their names, separated by commas.
 const SELECTION: &str = "OVERLAY_TEST_CASES";
 /// Docker's driver routes between a network's subnets in a namespace of its own. That inherits `ip_forward` from the
 /// machine's initial namespace, where a real engine has turned it on.
@@ -44,9 +44,6 @@ fn both_drivers_behave_alike() -> Result<()> {
     let lab = swarm("differential")?;
     outside::serve(&lab.underlay.netns)?;
     lab.engines.iter().try_for_each(allow)?;
-    if !has_ipvs() {
-        skip(&format!("{TEST}: connections to VIPs"), "Docker's driver needs IPVS, which this kernel lacks");
-    }
     let (mut ran, mut compared, mut intended, mut failures) = (0, 0, 0, Vec::new());
     for (number, case) in cases::all().enumerate().filter(|(number, case)| is_selected(*number, case)) {
         if let Some(reason) = (case.unsupported)() {
@@ -84,7 +81,7 @@ fn every_intended_difference_is_in_the_manual() {
 
 fn is_selected(number: usize, case: &Case) -> bool {
     let names = std::env::var(SELECTION);
-    names.map_or(full() || number < IN_CI, |names| names.split(',').any(|name| name == case.name))
+    names.map_or(full() || number < IN_CI, |names| names.split(',').any(|name| case.name.starts_with(name)))
 }
 
 fn has_ipvs() -> bool {
@@ -95,12 +92,20 @@ fn has_ipvs() -> bool {
 fn run(case: &Case, sides: &[Side<'_>; 2]) -> Result<(usize, usize)> {
     // Not concurrently: Docker's driver often times out if a worker attaches to two new networks at once.
     let accepted = sides.iter().map(|side| side.run(case)).collect::<Result<Vec<_>>>()?;
+    let counts = agree(case, sides, &accepted)?;
+    let Some(procedure) = case.procedure else { return Ok(counts) };
+    procedure(sides[0].lab).context("the procedure")?;
+    sides.iter().try_for_each(Side::replace_tasks)?;
+    agree(case, sides, &accepted).context("after the procedure")
+}
+
+fn agree(case: &Case, sides: &[Side<'_>; 2], accepted: &[Facts]) -> Result<(usize, usize)> {
     sides[0].lab.engines.iter().try_for_each(|engine| engine.run(&["sh", "-c", FORWARD]).map(drop))?;
     // Docker's gossip of names and peers can take two rounds of its bulk sync.
     until("both drivers agree", 2 * CONVERGE_TIMEOUT, || {
         let observed = map_parallel(sides, 2, |side| observe(side, case));
         let mut facts = observed.into_iter().collect::<Result<Vec<_>>>()?;
-        facts.iter_mut().zip(&accepted).for_each(|(facts, accepted)| facts.extend(accepted.clone()));
+        facts.iter_mut().zip(accepted).for_each(|(facts, accepted)| facts.extend(accepted.clone()));
         compare(case, &facts[0], &facts[1])
     })
 }

@@ -1,17 +1,22 @@
 //! Networks with `-o publish`: a stack's own ports keep the client's address, without firewall rules by hand.
 
+mod firewalls;
 mod mesh;
 mod stacks;
+mod targets;
 
 use std::{
-    net::{Ipv4Addr, UdpSocket},
+    iter,
+    net::{IpAddr, Ipv4Addr, TcpStream, UdpSocket},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use overlay_lab::{
-    docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, Engine},
-    until,
+    docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, Engine, resolve},
+    inside, until,
 };
 
 use crate::{
@@ -30,8 +35,8 @@ services:
     networks: [front, back]
     deploy: { placement: { constraints: [node.hostname == h2] } }
   near:
-    image: busybox:test
-    command: [sleep, "1000000"]
+    image: web:test
+    ports: [{ mode: host, published: 8091, target: 80 }]
     stop_grace_period: 1s
     networks: [front]
     deploy: { placement: { constraints: [node.hostname == h1] } }
@@ -125,7 +130,7 @@ fn every_kind_of_client(site: &Site, tasks: [&Container; 2]) -> Result<()> {
             .with_context(|| format!("{container} to {}", engine.name))?;
         }
     }
-    Ok(())
+    fetch(manager, &tasks[1].id, manager.address, 8091).map(drop).context("a host port of another network")
 }
 
 fn firewall(site: &Site, task: &Container) -> Result<()> {
@@ -137,9 +142,13 @@ fn firewall(site: &Site, task: &Container) -> Result<()> {
     let connect = ["nc", "-w", "1", &manager.address.to_string(), "7951", "-e", "true"];
     manager.exec("bridged", &connect).context("control")?;
     ensure!(manager.exec(&task.id, &connect).is_err(), "the port of the cluster key is open");
-    iptables(manager, "-I DOCKER-USER -m conntrack --ctorigdstport 8080 -j DROP")?;
+    let Some(IpAddr::V4(vip)) = resolve(&site.lab.engines, task, "web")?.pop_first() else { bail!("no VIP") };
+    // As with the routing mesh, the rule sees the published port.
+    iptables(manager, "-I DOCKER-USER -i eth0 -p tcp --dport 8080 -j DROP")?;
     client_address(&site.client, manager.address, 8080).err().context("DOCKER-USER has no say")?;
     client_address(&site.client, manager.address, 9000).context("control")?;
+    fetch(manager, &task.id, vip, 8080).err().context("the VIP has the published port")?;
+    fetch(manager, &task.id, vip, 80).context("control")?;
     iptables(manager, "-D DOCKER-USER 1")?;
     manager.run(&["sh", "-c", "iptables-save | grep -v ov- | iptables-restore"])?;
     site.reached(8080).context("after a reload")
@@ -172,10 +181,42 @@ fn ingress_rules(site: &Site, web: &Container) -> Result<()> {
         Ok(())
     };
     has_interfaces(3).context("control")?;
+    let address = web.ip("ingress", false)?;
+    until("control: the mesh reaches it", CONVERGE_TIMEOUT, || from_the_mesh(site, address))?;
     site.lab.service_update("shop_web", &["--label-add", "overlay.allow-from=outside 80"])?;
     until("the task has left the mesh", CONVERGE_TIMEOUT, || has_interfaces(2))?;
     site.reached(8080)?;
+    site.lab.service_update("shop_web", &["--force"])?;
+    // Docker assigns the addresses in order.
+    let IpAddr::V4(last) = address else { bail!("the ingress network has IPv6") };
+    let next = Ipv4Addr::from_bits(last.to_bits() + 1);
+    let is_over = AtomicBool::new(false);
+    let (replaced, was_reached) = thread::scope(|scope| {
+        let client = scope.spawn(|| {
+            let tries = iter::repeat_with(|| from_the_mesh(site, next.into()).is_ok());
+            tries.take_while(|_| !is_over.load(Ordering::Relaxed)).any(|is_reached| is_reached)
+        });
+        let replaced = until("a new task has left the mesh", CONVERGE_TIMEOUT, || {
+            let new = site.lab.tasks("shop_web")?.into_iter().find(|task| task.id != web.id);
+            ensure!(interfaces(engine, &new.context("there is none")?.id)?.len() == 2, "it has not");
+            Ok(())
+        });
+        is_over.store(true, Ordering::Relaxed);
+        (replaced, client.join().unwrap_or(true))
+    });
+    replaced?;
+    let tasks = site.lab.manager()?.run(&["sh", "-c", "docker inspect $(docker service ps -q shop_web)"])?;
+    ensure!(tasks.contains(&format!("\"{next}/")), "control: no task has {next}");
+    ensure!(!was_reached, "the mesh reaches a task that has just started");
+    site.reached(8080)?;
     site.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "notes", &[]))
+}
+
+/// Connects to a task as the first node's load balancer would.
+fn from_the_mesh(site: &Site, task: IpAddr) -> Result<()> {
+    let balancer = site.lab.manager()?.path("/run/docker/netns/ingress_sbox");
+    inside(&balancer, || TcpStream::connect_timeout(&(task, 8080).into(), Duration::from_millis(20)))??;
+    Ok(())
 }
 
 pub(crate) fn fetch(engine: &Engine, container: &str, host: Ipv4Addr, port: u16) -> Result<String> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, Container},
+    docker::{CONVERGE_TIMEOUT, Container, WEB},
     until,
 };
 
@@ -63,7 +63,9 @@ fn stacks_reach_only_themselves_and_the_proxy() -> Result<()> {
         until(&format!("{to} responds"), 2 * CONVERGE_TIMEOUT, || page(&site, from, to))?;
     }
     ensure!(page(&site, &job, "blog_app").is_err(), "a stack reaches another");
+    remedy(&site, &job, &proxy).context("explain")?;
     names(&site, &job).context("names")?;
+    long_names(&site).context("long names")?;
     suggestion(&site).context("policy suggest")?;
     site.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))?;
     manager.docker(&["stack", "rm", "blog"])?;
@@ -81,6 +83,31 @@ fn task(site: &Site, service: &str, count: usize) -> Result<Container> {
 /// The host name of the task that responds.
 fn page(site: &Site, from: &Container, to: &str) -> Result<String> {
     site.lab.engine(from.host)?.exec(&from.id, &["timeout", "2", "wget", "-qO-", &format!("http://{to}/")])
+}
+
+/// `explain` follows a published port, and its remedy keeps the proxy's access.
+fn remedy(site: &Site, job: &Container, proxy: &Container) -> Result<()> {
+    let (manager, node) = (site.lab.manager()?, site.lab.engine(1)?.address.to_string());
+    site.lab.service_update("blog_app", &["--label-add", "overlay.publish=9001:80"])?;
+    let remedy = until("it names the policy", CONVERGE_TIMEOUT, || {
+        let explain = "\"$0\" explain \"$1\" \"$2\" 9001 2>&1 || true";
+        let printed = manager.run(&["sh", "-c", explain, &binary()?, &job.id[..12], &node])?;
+        Ok(printed.split_once("run: docker ").context(printed.clone())?.1.to_owned())
+    })?;
+    manager.run(&["sh", "-c", &format!("docker {remedy} --detach")])?;
+    until("the remedy works", CONVERGE_TIMEOUT, || page(site, job, "blog_app"))?;
+    page(site, proxy, "blog_app").map(drop)
+}
+
+/// The name of a global service's task exceeds the 63 characters that the agent keeps.
+fn long_names(site: &Site) -> Result<()> {
+    let (options, name) = (["--mode", "global", "--constraint", "node.hostname==h1"], "a-long-service");
+    site.lab.service_create(name, "edge_net", &options, &[WEB])?;
+    let long = task(site, name, 1)?;
+    for name in [&long.id[..12], &long.name, long.name.rsplit('.').next().unwrap_or_default()] {
+        until(name, CONVERGE_TIMEOUT, || overlay(site.lab.manager()?, &["endpoint", "show", name]))?;
+    }
+    Ok(())
 }
 
 fn names(site: &Site, job: &Container) -> Result<()> {

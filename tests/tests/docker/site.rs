@@ -29,7 +29,11 @@ impl Site {
 
     /// For a VM, which lacks that program.
     pub(crate) fn without_answer(name: &str) -> Result<Self> {
-        let lab = swarm(name)?;
+        Self::of(swarm(name)?, name)
+    }
+
+    /// Adds the client to a lab.
+    pub(crate) fn of(lab: DockerLab, name: &str) -> Result<Self> {
         let client = Netns::new(&format!("ovd-{name}-out"))?;
         lab.underlay.attach(&client, "eth0", CLIENT.into(), 24, "out")?;
         Ok(Self { lab, client })

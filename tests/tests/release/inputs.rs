@@ -30,11 +30,17 @@ pub(crate) fn start_registry(env: impl Fn() -> Result<Command>, needs_login: boo
 
 /// The lines of a shell block under a heading, counted from 0.
 pub(crate) fn commands(page: &str, heading: &str, block: usize) -> Result<Vec<String>> {
+    Ok(code_block(page, heading, ("sh", block))?.lines().map(str::to_owned).collect())
+}
+
+/// The text of a code block after a heading, counted among those in its language.
+pub(crate) fn code_block(page: &str, heading: &str, (language, block): (&str, usize)) -> Result<String> {
     let text = fs::read_to_string(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(page))?;
     let (_, section) =
         text.split_once(&format!("# {heading}\n")).with_context(|| format!("{page} has no {heading}"))?;
-    let block = section.split("```sh\n").nth(block + 1).and_then(|rest| rest.split("```").next());
-    Ok(block.context("there is no such block")?.lines().map(str::to_owned).collect())
+    let block =
+        section.split(&format!("```{language}\n")).nth(block + 1).and_then(|rest| rest.split("```").next());
+    Ok(block.context("there is no such block")?.to_owned())
 }
 
 /// A script that runs these lines where the release's files are, as a user would.

@@ -1,23 +1,30 @@
 //! `overlay swarm`, from a registry.
 
-use std::{path::Path, time::Instant};
+use std::{
+    net::{Ipv4Addr, TcpStream},
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use data_encoding::BASE64;
 use overlay_lab::{
-    Process,
+    Netns, Process,
     docker::{BUSYBOX, CONVERGE_TIMEOUT, DockerLab, Engine, LabOptions, WEB, resolve},
-    figure, registry, until,
+    figure, registry, run, until,
 };
 use overlay_tests::kubernetes::path_from_env;
 use serde_json::json;
 
 use crate::{
     client::loses_nothing,
-    inputs::{ANSWER, VERSION, commands, previous, start_registry, typed},
+    inputs::{ANSWER, VERSION, code_block, commands, previous, start_registry, typed},
 };
 
 const CLI: &str = "/var/lib/overlay/bin/overlay";
+/// An external client's address on the underlay.
+const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 99);
 
 /// A swarm without the plugin.
 pub(crate) fn options(name: &str, hosts: u8) -> Result<LabOptions> {
@@ -108,6 +115,8 @@ fn the_readme_installs_and_later_nodes_follow() -> Result<()> {
     ensure!(plugins(late)? == "overlay:ebpf true");
     ensure!(sh(manager, &swarm_command("install")?)?.matches("already").count() == 3);
 
+    readme_stack(&lab).context("the README's stack")?;
+
     refused(sh(manager, &swarm_command("uninstall")?), &["these networks use the plugin: blue"])?;
     manager.docker(&["service", "rm", "web"])?;
     lab.network_remove("blue")?;
@@ -117,11 +126,50 @@ fn the_readme_installs_and_later_nodes_follow() -> Result<()> {
         engine.run(&[
             "sh",
             "-c",
-            "! ls -d /sys/fs/bpf/overlay && ! ls -d /var/lib/overlay && ! ip link | grep overlay",
+            "! ls -d /sys/fs/bpf/overlay && ! ls -d /var/lib/overlay && ! ip link | grep overlay && ! iptables-save | grep ov-",
         ])?;
     }
     ensure!(manager.docker(&["service", "ls", "--quiet"])?.is_empty());
     Ok(())
+}
+
+/// Deploys the README's stack file, whose task must see a client's address through every node.
+fn readme_stack(lab: &DockerLab) -> Result<()> {
+    let (manager, client) = (lab.manager()?, Netns::new("ovr-install-out")?);
+    lab.underlay.attach(&client, "eth0", CLIENT.into(), 24, "out")?;
+    manager.stack_deploy("shop", &code_block("README.md", "Docker Swarm", ("yaml", 0))?)?;
+    let task = lab.wait_tasks("shop_web", 1)?.pop().context("there is no task")?;
+    for engine in &lab.engines {
+        until(&format!("the task sees the client through {}", engine.name), CONVERGE_TIMEOUT, || {
+            let port = (engine.address, 8080).into();
+            let open = client.enter(|| TcpStream::connect_timeout(&port, Duration::from_secs(1)))??;
+            let peers = run(Command::new("nsenter")
+                .arg(format!("--net={}", task.netns.display()))
+                .args(["ss", "-tn"]))?;
+            ensure!(peers.contains(&open.local_addr()?.to_string()), "its connections are {peers}");
+            Ok(())
+        })?;
+    }
+    manager.docker(&["stack", "rm", "shop"])?;
+    until("its network is gone", CONVERGE_TIMEOUT, || {
+        manager.docker(&["network", "inspect", "shop_default"]).err().context("it is not").map(drop)
+    })
+}
+
+#[test]
+fn the_installer_names_the_ports_to_open() -> Result<()> {
+    let lab = DockerLab::up(&options("ports", 2)?)?;
+    let (_registries, manager) = (registries(&lab, false)?, lab.manager()?);
+    let install = || sh(manager, &swarm_command("install")?);
+    for (rule, remedy) in [
+        ("-p tcp --dport 7950:7951 -j DROP", "open UDP and TCP 7950, TCP 7951"),
+        ("-p udp --dport 7950 -j DROP", "open UDP 7950"),
+    ] {
+        sh(manager, &format!("iptables -F INPUT; iptables -A INPUT {rule}"))?;
+        refused(install(), &["h2", "FAILED", remedy]).context(rule)?;
+    }
+    sh(manager, "iptables -F INPUT")?;
+    install().map(drop)
 }
 
 #[test]

@@ -3,10 +3,7 @@
 use super::Count;
 
 /// The tests that need an optional kernel feature: the start of the name, and the feature, which the reason must name.
-const KERNEL_FEATURES: [(&str, &str); 2] = [
-    ("differential::bonds_and_vlans_work_too", "bonding"),
-    ("differential::both_drivers_behave_alike", "IPVS"),
-];
+const KERNEL_FEATURES: [(&str, &str); 1] = [("differential::bonds_and_vlans_work_too", "bonding")];
 
 /// Turns the skips that are not listed into failures.
 pub(super) fn fail_unlisted(count: &mut Count) {

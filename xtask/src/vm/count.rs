@@ -62,7 +62,7 @@ const OWN: [&str; 4] = ["rr", "udp-rr", "crr", "stream"];
 /// The default workloads with NICs.
 const NIC_WORKLOADS: [&str; 3] = ["iperf3", "rr", "pktgen"];
 /// The modes that need the Docker engine.
-const DOCKER_MODES: [&str; 2] = ["docker", "swarm"];
+const DOCKER_MODES: [&str; 4] = ["docker", "swarm", "mesh", "publish"];
 
 /// Count the instructions per operation between two hosts, both ends together, for overlay and its alternatives.
 #[derive(Debug, clap::Parser)]

@@ -1,6 +1,7 @@
 //! VMs with the Docker engine and the host's programs.
 
 use std::{
+    env,
     fmt::Write as _,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
@@ -10,6 +11,9 @@ use anyhow::Result;
 
 use super::{disk, image, kernel::Kernel};
 use crate::{docker, project};
+
+/// The variable with the plugin's directory. If it is set here, that plugin is used instead of a new release build.
+const PLUGIN_DIR: &str = "OVERLAY_PLUGIN_DIR";
 
 /// Serialises the creation of VMs, which share one unpacked engine.
 static LOCK: Mutex<()> = Mutex::new(());
@@ -38,7 +42,8 @@ pub(super) fn with_files(
     let mut paths = vec![("OVERLAY_BIN", project::overlay(false)), ("OVERLAY_ENGINE_DIR", docker::engine()?)];
     if plugin {
         // Under emulation, an unoptimised agent takes 20 s to create a network, which exceeds Swarm's timeout.
-        paths.push(("OVERLAY_PLUGIN_DIR", docker::plugin(true)?));
+        let given = env::var_os(PLUGIN_DIR).map(PathBuf::from);
+        paths.push((PLUGIN_DIR, given.map_or_else(|| docker::plugin(true), Ok)?));
     }
     let files: Vec<&Path> =
         paths.iter().map(|(_, path)| path.as_path()).chain([program]).chain(more.iter().copied()).collect();

@@ -1,6 +1,7 @@
 //! A swarm of two Docker engines, shared by all modes whose containers run in Docker.
 
 use std::{
+    env,
     net::IpAddr,
     path::{Path, PathBuf},
     process::Command,
@@ -17,18 +18,23 @@ use overlay_lab::{
 
 use super::Ends;
 
+/// The name under which the plugin is installed.
+pub(super) const PLUGIN: &str = "ours:bench";
 /// Timeout for the engines to propagate container locations.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The engines, which stay up while any mode holds them. These modes are thus measured on the same engines and
 /// underlay.
 #[derive(Default)]
-pub(crate) struct SharedEngines(Option<Rc<DockerLab>>);
+pub(crate) struct SharedEngines {
+    engines: Option<Rc<DockerLab>>,
+    has_plugin: bool,
+}
 
 impl SharedEngines {
     /// Returns the engines, starting them on first use.
     pub(super) fn engines(&mut self) -> Result<Rc<DockerLab>> {
-        if let Some(engines) = &self.0 {
+        if let Some(engines) = &self.engines {
             return Ok(Rc::clone(engines));
         }
         let engines = Rc::new(DockerLab::up(&LabOptions {
@@ -42,7 +48,20 @@ impl SharedEngines {
             one_machine: false,
             plugin_last: false,
         })?);
-        Ok(Rc::clone(self.0.insert(engines)))
+        Ok(Rc::clone(self.engines.insert(engines)))
+    }
+
+    /// Like `engines`, with our plugin installed.
+    pub(super) fn with_plugin(&mut self) -> Result<Rc<DockerLab>> {
+        let plugin = env::var_os("OVERLAY_PLUGIN_DIR")
+            .context("OVERLAY_PLUGIN_DIR is not set; run `cargo xtask bench`, which builds the plugin")?;
+        let engines = self.engines()?;
+        if !self.has_plugin {
+            engines.plugin_install(Path::new(&plugin), PLUGIN)?;
+            engines.plugin_known(PLUGIN)?;
+            self.has_plugin = true;
+        }
+        Ok(engines)
     }
 }
 

@@ -1,18 +1,16 @@
 //! The `overlay` plugin in Docker Swarm, on the same engines as the `docker` mode.
 
-use std::{env, path::PathBuf, rc::Rc};
+use std::{path::PathBuf, rc::Rc};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use overlay_lab::docker::DockerLab;
 
 use super::{
     Ends, Mode,
     counters::Counters,
-    engines::{Containers, SharedEngines},
+    engines::{Containers, PLUGIN, SharedEngines},
 };
 
-/// The name under which the plugin is installed.
-const PLUGIN: &str = "ours:bench";
 /// The network's name.
 const NETWORK: &str = "ours";
 
@@ -27,12 +25,7 @@ pub(crate) struct Swarm {
 
 impl Swarm {
     pub(crate) fn start(shared: &mut SharedEngines) -> Result<Self> {
-        let plugin = env::var_os("OVERLAY_PLUGIN_DIR")
-            .map(PathBuf::from)
-            .context("OVERLAY_PLUGIN_DIR is not set; run `cargo xtask bench`, which builds the plugin")?;
-        let engines = shared.engines()?;
-        engines.plugin_install(&plugin, PLUGIN)?;
-        engines.plugin_known(PLUGIN)?;
+        let engines = shared.with_plugin()?;
         let first = engines.manager()?;
         first.docker(&["network", "create", "--driver", PLUGIN, "--attachable", NETWORK])?;
         let containers = Containers::start(&engines, NETWORK)?;

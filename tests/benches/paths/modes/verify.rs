@@ -13,6 +13,9 @@ const REQUESTS: u64 = 10;
 /// Pings across hosts and on the same host. Only the cross-host pings may show up in the path's counter.
 pub(super) fn check_path(mode: &dyn Mode) -> Result<()> {
     mode.check()?;
+    if !mode.carries_icmp() {
+        return Ok(());
+    }
     let before = mode.path_packets()?;
     ping(&mode.cross_host())?;
     let counted = mode.path_packets()? - before;

@@ -1,10 +1,15 @@
 //! The cases. `script` explains the syntax of their commands.
 
+mod administration;
 mod containers;
+mod ipvs;
 mod networks;
 mod sample;
 mod services;
 mod stacks;
+
+use anyhow::Result;
+use overlay_lab::docker::DockerLab;
 
 use super::has_ipvs;
 use crate::encrypted::has_wireguard;
@@ -24,6 +29,8 @@ pub(super) struct Case {
     /// The published ports to connect to on each host.
     pub(super) ports: &'static [&'static str],
     pub(super) differences: &'static [Difference],
+    /// What an administrator does to the swarm once both drivers agree. The tasks are then replaced, and compared again.
+    pub(super) procedure: Option<fn(&DockerLab) -> Result<()>>,
     /// Why this kernel cannot run the case, if so.
     pub(super) unsupported: fn() -> Option<&'static str>,
 }
@@ -46,15 +53,18 @@ const EMPTY: Case = Case {
     names: &[],
     ports: &[],
     differences: &[],
+    procedure: None,
     unsupported: || None,
 };
 
 pub(super) fn all() -> impl Iterator<Item = &'static Case> {
-    [sample::CASES, networks::CASES, containers::CASES, services::CASES].into_iter().flatten()
+    [sample::CASES, networks::CASES, containers::CASES, services::CASES, ipvs::CASES, administration::CASES]
+        .into_iter()
+        .flatten()
 }
 
 fn without_ipvs() -> Option<&'static str> {
-    (!has_ipvs()).then_some("this kernel has no IPVS")
+    (!has_ipvs()).then_some("it needs IPVS, and runs in `cargo xtask test vm --services --full`")
 }
 
 fn without_encryption() -> Option<&'static str> {

@@ -171,7 +171,8 @@ fn connections(side: &Side<'_>, members: &[Member], vips: &BTreeMap<IpAddr, Stri
             let has_task = members.iter().any(|member| member.name.starts_with(&format!("{service}.")));
             let page = probe::page(&client.container.netns, SocketAddr::new(*vip, 80), true)?;
             let server = server_of(members, page);
-            ensure!(!has_task || server == *service, "{} gets {server} at the VIP of {service}", client.name);
+            let expected = if has_task && !service.ends_with("sick") { service } else { NO_REPLY };
+            ensure!(server == expected, "{} gets {server} at the VIP of {service}", client.name);
             facts.extend(
                 has_ipvs().then(|| (format!("{} to the VIP of {service} on {network}", client.name), server)),
             );

@@ -9,6 +9,7 @@
 //! | `{n}` | this side's number, for addresses, ports and VNIs |
 //! | `{driver}` | the driver |
 //! | `{network}`, `{service}`, `{run}` | the command that creates one, with the usual options |
+//! | `@sick` | a service whose tasks never become healthy |
 //! | `{deploy0}`, `{deploy1}` | the command that deploys one of the case's stack files as `@s` |
 
 use std::{fs, path::PathBuf};
@@ -99,6 +100,15 @@ impl<'a> Side<'a> {
             facts.insert(format!("command {index}, {command}"), verdict.to_owned());
         }
         Ok(facts)
+    }
+
+    /// Replaces the tasks of this side's services.
+    pub(super) fn replace_tasks(&self) -> Result<()> {
+        let manager = self.lab.manager()?;
+        self.list(manager, &["service", "ls"])?.iter().try_for_each(|service| {
+            let update = ["service", "update", "--quiet", "--update-monitor", "500ms", "--force", service];
+            until(&format!("{service} has new tasks"), CONVERGE_TIMEOUT, || manager.docker(&update)).map(drop)
+        })
     }
 
     /// The names of this side's objects that a `docker ... ls` command lists.

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Responds with the client's address.
-const SERVER: &str = "echo 'user root; daemon off; events {} http { access_log off; server { return 200 $remote_addr; } }' \
+pub(super) const SERVER: &str = "echo 'user root; daemon off; events {} http { access_log off; server { return 200 $remote_addr; } }' \
     > /nginx.conf; exec nginx -c /nginx.conf";
 
 #[test]

@@ -4,14 +4,16 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, Container},
+    docker::{CONVERGE_TIMEOUT, Container, WEB},
     figure, until,
 };
 use serde_json::{Map, Value, json};
 
-use super::datagram;
+use super::{datagram, mesh::SERVER};
 use crate::{
     cli::{is_ours, wait_reported},
+    egress::client_address,
+    ipvs::has_ipvs,
     requests::{Kind, Requests},
     scenario::{NET, plugin},
     site::{CLIENT, Site},
@@ -127,19 +129,48 @@ fn well_known_stacks_work_and_log_the_client() -> Result<()> {
         return Ok(());
     }
     let site = Site::up("stacks")?;
-    let manager = site.lab.manager()?;
-    for (stack, services) in STACKS {
-        manager.stack_deploy(stack, &stack_file(stack, services, &site.lab.driver).to_string())?;
-    }
-    for (stack, services) in STACKS {
-        for service in services {
-            check(&site, stack, service).with_context(|| format!("{stack}_{}", service.name))?;
-        }
-    }
+    deploy_and_check(&site, &STACKS)?;
     for engine in &site.lab.engines {
         until("UDP", CONVERGE_TIMEOUT, || datagram(&site, engine))?;
         wait_reported(engine, "problems", &[])?;
         wait_reported(engine, "notes", &[])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_proxy_stack_works_beside_the_routing_mesh() -> Result<()> {
+    const NAME: &str = "publish::stacks::the_proxy_stack_works_beside_the_routing_mesh";
+    if !is_ours(NAME) || !has_ipvs(NAME) {
+        return Ok(());
+    }
+    let site = Site::without_answer("beside")?;
+    let manager = site.lab.manager()?;
+    manager.docker(&["network", "create", "--driver", "overlay", "dockers"])?;
+    let options = ["--endpoint-mode", "vip", "--publish", "8080:80"];
+    site.lab.service_create("meshed", "dockers", &options, &[WEB, "sh", "-c", SERVER])?;
+    deploy_and_check(&site, &STACKS[..1])?;
+    for engine in &site.lab.engines {
+        let request = || client_address(&site.client, engine.address, 8080);
+        let seen = until("the mesh responds", 2 * CONVERGE_TIMEOUT, request)?;
+        ensure!(seen != CLIENT.to_string(), "control: the mesh hides the client");
+        let rules = engine.run(&["iptables", "--wait", "-t", "nat", "--list-rules", "DOCKER-INGRESS"])?;
+        ensure!(rules.contains("--dport 443"), "control: Docker has no rule for our port: {rules}");
+        wait_reported(engine, "problems", &[])?;
+    }
+    Ok(())
+}
+
+fn deploy_and_check(site: &Site, stacks: &[(&str, &[Service])]) -> Result<()> {
+    for (stack, services) in stacks {
+        site.lab
+            .manager()?
+            .stack_deploy(stack, &stack_file(stack, services, &site.lab.driver).to_string())?;
+    }
+    for (stack, services) in stacks {
+        for service in *services {
+            check(site, stack, service).with_context(|| format!("{stack}_{}", service.name))?;
+        }
     }
     Ok(())
 }

@@ -84,7 +84,7 @@ fn with_disk(
             format!("{script}modprobe br_netfilter\nexport OVERLAY_KUBERNETES_DIR='{}'\n", dir.display());
         kube_proxy = Some(dir.join("kube-proxy"));
     }
-    let (plugin, more) = (modes.contains(&"swarm"), kube_proxy.as_deref());
+    let (plugin, more) = (modes.contains(&"swarm") || modes.contains(&"publish"), kube_proxy.as_deref());
     let (image, disk) = engines::with_files(kernel, program, &(script + command), plugin, more.as_slice())?;
     Ok((image, Some(disk)))
 }

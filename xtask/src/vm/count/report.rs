@@ -28,7 +28,7 @@ const FIGURES: [(&str, &str); 9] = [
 ];
 
 /// The modes that are also compared with a baseline other than plain hosts.
-const COMPARISONS: [(&str, &str); 18] = [
+const COMPARISONS: [(&str, &str); 19] = [
     ("ours", "headers"),
     ("ours", "docker"),
     ("direct", "redirect"),
@@ -39,6 +39,7 @@ const COMPARISONS: [(&str, &str); 18] = [
     ("nodeport", "kube-proxy"),
     ("nodeport-tc", "kube-proxy"),
     ("nodeport-xdp", "kube-proxy"),
+    ("publish", "mesh"),
     ("netkit", "docker"),
     ("joined", "ours"),
     ("policy", "ours"),
@@ -84,7 +85,7 @@ impl Counts {
         let reason = match mode {
             "netkit" if !kernel.has_netkit() => Some("needs Linux 6.7"),
             "headers" if !kernel.has_decap_flags() => Some("needs the decapsulation flags of Linux 6.3"),
-            "docker" | "swarm" if kernel.series == NEWEST => {
+            _ if super::DOCKER_MODES.contains(&mode) && kernel.series == NEWEST => {
                 Some("Docker's containers do not keep running on this kernel")
             }
             _ => None,

@@ -1,6 +1,6 @@
 //! Services and stacks.
 
-use super::{Case, EMPTY, stacks, without_ipvs};
+use super::{Case, EMPTY, stacks};
 
 pub(super) const CASES: &[Case] = &[
     Case {
@@ -98,15 +98,7 @@ pub(super) const CASES: &[Case] = &[
         ..EMPTY
     },
     Case {
-        name: "routing_mesh",
-        commands: &["h1 {network} @n", "h1 {service} --name @web --network @n --publish 8{n}:80 web:test"],
-        containers: 1,
-        ports: &["8{n}"],
-        unsupported: without_ipvs,
-        ..EMPTY
-    },
-    Case {
-        name: "health_checks",
+        name: "health_check_fails",
         commands: &[
             "h1 {network} @n",
             "h1 {service} --name @web --network @n --replicas 2 --health-cmd true --health-interval 1s web:test",

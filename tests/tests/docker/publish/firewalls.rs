@@ -1,0 +1,147 @@
+//! Published ports and egress behind the firewalls that Docker opens for itself, and across restarts.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use overlay_lab::{
+    docker::{CONVERGE_TIMEOUT, Engine, StopSignal, WEB},
+    skip, until,
+};
+
+use super::{fetch, mesh::SERVER as ECHO_CLIENT};
+use crate::{
+    cli::{is_ours, overlay, text, wait_reported},
+    egress::client_address,
+    outside::{self, SERVER},
+    scenario::{NET, lab},
+    site::Site,
+};
+
+const FIREWALLD: &str = "/usr/sbin/firewalld";
+/// Its configuration is not the machine's.
+const START_FIREWALLD: &str = "mkdir -p /run/dbus /run/fw; cp /etc/firewalld/firewalld.conf /run/fw; \
+    dbus-daemon --system --fork --nopidfile; \
+    setsid -f firewalld --nofork --system-config /run/fw --log-file /run/fw.log >/dev/null 2>&1";
+/// Removes what the kernel and `/run` lose in a reboot.
+const POWER_CYCLE: &str = "rm -rf /sys/fs/bpf/overlay /run/overlay; nft flush ruleset; \
+    for link in /sys/class/net/ov*; do ip link delete ${link##*/} || true; done";
+
+#[test]
+fn iptables_that_drop_everything_need_no_rules_by_hand() -> Result<()> {
+    if !is_ours("publish::firewalls::iptables_that_drop_everything_need_no_rules_by_hand") {
+        return Ok(());
+    }
+    let site = Site::of(lab("iptables", 1, true)?, "iptables")?;
+    let host = site.lab.manager()?;
+    serve(&site)?;
+    for (program, closed) in [
+        ("iptables-nft", "-P FORWARD ACCEPT; $0 -A FORWARD -m conntrack --ctstate NEW -j REJECT"),
+        ("iptables-nft", "-F FORWARD; $0 -A FORWARD -m comment --comment 'the rest' -j DROP"),
+        ("iptables-legacy", "-P FORWARD DROP"),
+        ("iptables-legacy", "-N DOCKER-USER; $0 -I FORWARD -j REJECT"),
+    ] {
+        host.run(&["sh", "-ec", &format!("$0 {closed}"), program])?;
+        works(&site).with_context(|| format!("{program} {closed}"))?;
+    }
+    for program in ["iptables-nft", "iptables-legacy"] {
+        allowlist(&site, program).context(program)?;
+    }
+    no_rules_remain(&site, "iptables-nft-save; iptables-legacy-save")
+}
+
+/// A rule in `DOCKER-USER` has its say, even without Docker's jump to it, and is no fault.
+fn allowlist(site: &Site, program: &str) -> Result<()> {
+    let host = site.lab.manager()?;
+    let rule =
+        |verb| host.run(&["sh", "-c", &format!("{program} {verb} DOCKER-USER -p tcp --dport 8080 -j DROP")]);
+    let audits = || overlay(host, &["status"])?["audit"]["runs"].as_u64().context("no count of audits");
+    rule("-I")?;
+    let first = audits()?;
+    until("two audits have seen it drop connections", CONVERGE_TIMEOUT, || {
+        client_address(&site.client, host.address, 8080).err().context("the rule has no say")?;
+        ensure!(audits()? > first + 2, "not yet");
+        Ok(())
+    })?;
+    ensure!(text(&overlay(host, &["status"])?, "state") == "healthy");
+    rule("-D")?;
+    works(site)
+}
+
+#[test]
+fn firewalld_needs_no_rules_by_hand() -> Result<()> {
+    const NAME: &str = "publish::firewalls::firewalld_needs_no_rules_by_hand";
+    if !Path::new(FIREWALLD).exists() {
+        skip(NAME, "firewalld is not installed, and installing it would enable it on this machine");
+        return Ok(());
+    }
+    if !is_ours(NAME) {
+        return Ok(());
+    }
+    let site = Site::of(lab("firewalld", 1, true)?, "firewalld")?;
+    let host = site.lab.manager()?;
+    start_firewalld(host)?;
+    host.restart(StopSignal::Term)?;
+    site.lab.wait_ready(0)?;
+    serve(&site)?;
+    host.run(&["firewall-cmd", "--reload"])?;
+    works(&site).context("after a reload")?;
+    host.run(&["sh", "-c", "kill $(pgrep -x firewalld); while pgrep -x firewalld; do sleep 0.1; done"])?;
+    start_firewalld(host)?;
+    works(&site).context("after a restart")?;
+    no_rules_remain(&site, "firewall-cmd --get-active-zones")
+}
+
+fn start_firewalld(host: &Engine) -> Result<()> {
+    host.run(&["sh", "-c", START_FIREWALLD])?;
+    until("firewalld runs", CONVERGE_TIMEOUT, || host.run(&["firewall-cmd", "--state"])).map(drop)
+}
+
+#[test]
+fn ports_and_rules_return_after_a_restart_or_a_reboot() -> Result<()> {
+    if !is_ours("publish::firewalls::ports_and_rules_return_after_a_restart_or_a_reboot") {
+        return Ok(());
+    }
+    let site = Site::without_answer("reboot")?;
+    serve(&site)?;
+    for (host, between) in [(1, "true"), (0, "true"), (1, POWER_CYCLE), (0, POWER_CYCLE)] {
+        let engine = site.lab.engine(host)?;
+        engine.stop(StopSignal::Term)?;
+        engine.run(&["sh", "-c", between])?;
+        engine.start()?;
+        engine.wait()?;
+        site.lab.wait_ready(host)?;
+        works(&site).with_context(|| format!("{}: {between}", engine.name))?;
+    }
+    Ok(())
+}
+
+fn serve(site: &Site) -> Result<()> {
+    outside::serve(&site.lab.underlay.netns)?;
+    site.lab.network_create(NET, &["--opt", "publish"])?;
+    let options = ["--endpoint-mode", "vip", "--publish", "8080:80"];
+    site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
+    works(site)
+}
+
+fn egress(site: &Site) -> Result<String> {
+    let task = site.lab.tasks("web")?.pop().context("there is no task")?;
+    fetch(site.lab.engine(task.host)?, &task.id, SERVER.parse()?, 80)
+}
+
+fn works(site: &Site) -> Result<()> {
+    until("the task has egress", CONVERGE_TIMEOUT, || egress(site))?;
+    site.reached(8080)?;
+    site.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))
+}
+
+fn no_rules_remain(site: &Site, list: &str) -> Result<()> {
+    let host = site.lab.manager()?;
+    let has_ours = || anyhow::Ok(host.run(&["sh", "-c", list])?.contains("ov-"));
+    ensure!(has_ours()?, "control: `{list}` lists no device of ours");
+    host.docker(&["service", "rm", "web"])?;
+    site.lab.network_remove(NET)?;
+    until("our rules are gone", CONVERGE_TIMEOUT, || {
+        ensure!(!has_ours()?, "they are not");
+        Ok(())
+    })
+}

@@ -1,0 +1,68 @@
+//! Updates that change the target of a published port.
+
+use std::{thread, time::Duration};
+
+use anyhow::{Result, ensure};
+use overlay_lab::{
+    docker::{CONVERGE_TIMEOUT, WEB},
+    figure, until,
+};
+
+use crate::{cli::is_ours, egress::client_address, scenario::NET, site::Site};
+
+/// Responds with the client's address at `$PORT`.
+const SERVER: &str = "echo \"user root; daemon off; events {} http { access_log off; server { listen $PORT; \
+    return 200 \\$remote_addr; } }\" > /nginx.conf; exec nginx -c /nginx.conf";
+
+#[test]
+fn a_port_follows_the_tasks_that_run() -> Result<()> {
+    if !is_ours("publish::targets::a_port_follows_the_tasks_that_run") {
+        return Ok(());
+    }
+    let site = Site::without_answer("targets")?;
+    site.lab.network_create(NET, &["--opt", "publish"])?;
+    let options = [
+        "--endpoint-mode=vip",
+        "--replicas=2",
+        "--publish=8080:80",
+        "--env=PORT=80",
+        "--update-order=start-first",
+        "--update-delay=3s",
+        "--update-failure-action=rollback",
+        "--health-cmd=[ -z \"$SICK\" ]",
+        "--health-interval=1s",
+    ];
+    site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", SERVER])?;
+    site.lab.wait_tasks("web", 2)?;
+    site.reached(8080)?;
+    let failed = update(&site, "SICK=1", "rollback_completed")?;
+    ensure!(failed == 0, "{failed} requests fail in an update that is rolled back");
+    // The port and its backends do not change at the same instant.
+    let failed = update(&site, "SICK=", "completed")?;
+    figure("targets", "requests that fail when the target changes", failed);
+    ensure!(failed <= site.lab.engines.len(), "{failed} requests fail");
+    site.reached(8080)
+}
+
+/// Changes the target, and counts the requests that fail until the update has this state.
+fn update(site: &Site, variable: &str, state: &str) -> Result<usize> {
+    let options = ["--publish-rm=80", "--publish-add=8080:81", "--env-add=PORT=81", "--env-add", variable];
+    site.lab.service_update("web", &options)?;
+    let mut failed = 0;
+    until(state, 2 * CONVERGE_TIMEOUT, || {
+        let requests =
+            site.lab.engines.iter().map(|engine| client_address(&site.client, engine.address, 8080));
+        failed += requests.filter(Result::is_err).count();
+        thread::sleep(Duration::from_millis(300));
+        let now = site.lab.manager()?.docker(&[
+            "service",
+            "inspect",
+            "--format",
+            "{{.UpdateStatus.State}}",
+            "web",
+        ])?;
+        ensure!(now == state, "it is {now}");
+        Ok(())
+    })?;
+    Ok(failed)
+}
