@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 
 use overlay_api::{client::Client, socket_path, types::EndpointInfo};
 use overlay_model::paths::Paths;
+use overlay_util::words::{list, quoted};
 use serde_json::Value;
 
 use super::{
     args::{Command, Endpoint, Policy, Service},
     commands::block_on,
     container,
+    output::print_error,
 };
 
 /// The shortest prefix that is taken for an ID.
@@ -63,6 +65,7 @@ async fn rewrite(paths: &Paths, names: Vec<(&mut String, Kind)>) -> anyhow::Resu
             if let Some(found) = found
                 && !is_of_another_object(&client, name).await?
             {
+                warn_if_shared(&endpoints, name, peer);
                 *name = found;
             }
         }
@@ -70,6 +73,25 @@ async fn rewrite(paths: &Paths, names: Vec<(&mut String, Kind)>) -> anyhow::Resu
         peer = container::matching(&endpoints, name).first().and_then(|endpoint| endpoint.service.as_deref());
     }
     Ok(())
+}
+
+/// Docker's DNS returns every service with a short name in the asker's networks, whatever its stack.
+fn warn_if_shared(endpoints: &[EndpointInfo], name: &str, asker: Option<&str>) {
+    let own = endpoints.iter().filter(|task| asker.is_some() && task.service.as_deref() == asker);
+    let networks: BTreeSet<_> = own.map(|task| &task.network).collect();
+    let near = endpoints.iter().filter(|task| networks.contains(&task.network));
+    let suffix = format!("_{}", name.strip_prefix("tasks.").unwrap_or(name));
+    let services: BTreeSet<_> = near
+        .filter_map(|task| task.service.as_deref())
+        .filter(|service| service.ends_with(&suffix))
+        .collect();
+    if services.len() > 1 {
+        print_error(&format!(
+            "Docker's DNS may resolve {} to each of {}; use a full name",
+            quoted(name),
+            list(services)
+        ));
+    }
 }
 
 async fn is_of_another_object(client: &Client, name: &str) -> anyhow::Result<bool> {

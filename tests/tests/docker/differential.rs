@@ -8,7 +8,7 @@ mod observe;
 mod probe;
 mod script;
 
-use std::{collections::BTreeSet, path::Path, time::Instant};
+use std::{collections::BTreeSet, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
@@ -82,10 +82,6 @@ fn every_intended_difference_is_in_the_manual() {
 fn is_selected(number: usize, case: &Case) -> bool {
     let names = std::env::var(SELECTION);
     names.map_or(full() || number < IN_CI, |names| names.split(',').any(|name| case.name.starts_with(name)))
-}
-
-fn has_ipvs() -> bool {
-    Path::new("/proc/net/ip_vs").exists()
 }
 
 /// Runs a case on both drivers. Returns the number of facts compared, and of those that differ as intended.

@@ -6,6 +6,7 @@ use std::{
     net::{IpAddr, UdpSocket},
     path::Path,
     process::Command,
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -56,7 +57,7 @@ const FEATURES: [Feature; 7] = [
 #[test]
 fn services_have_all_features_of_the_builtin_driver() -> Result<()> {
     const NAME: &str = "ipvs::services_have_all_features_of_the_builtin_driver";
-    if !is_ours(NAME) || !has_ipvs(NAME) {
+    if !is_ours(NAME) || !runs_with_ipvs(NAME) {
         return Ok(());
     }
     let lab = lab("ipvs", 1, true)?;
@@ -84,14 +85,22 @@ fn services_have_all_features_of_the_builtin_driver() -> Result<()> {
     Ok(())
 }
 
-/// Whether the kernel has IPVS. If not, reports `test` as skipped.
-pub(crate) fn has_ipvs(test: &str) -> bool {
-    // Load the module in case it is not loaded on demand.
-    let _absent = Command::new("modprobe").arg("ip_vs").output();
-    if !Path::new(IPVS).exists() {
+/// Whether the kernel has IPVS.
+pub(crate) fn has_ipvs() -> bool {
+    static HAS_IPVS: LazyLock<bool> = LazyLock::new(|| {
+        // Load the module in case it is not loaded on demand.
+        let _absent = Command::new("modprobe").arg("ip_vs").output();
+        Path::new(IPVS).exists()
+    });
+    *HAS_IPVS
+}
+
+/// Like `has_ipvs`, and reports `test` as skipped if not.
+pub(crate) fn runs_with_ipvs(test: &str) -> bool {
+    if !has_ipvs() {
         skip(test, "this kernel has no IPVS, which Docker's own driver needs; `cargo xtask test vm` has it");
     }
-    Path::new(IPVS).exists()
+    has_ipvs()
 }
 
 impl<'a> Side<'a> {

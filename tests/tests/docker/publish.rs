@@ -3,7 +3,7 @@
 mod firewalls;
 mod mesh;
 mod stacks;
-mod targets;
+mod updates;
 
 use std::{
     iter,
@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_lab::{
+    Netns,
     docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, Engine, resolve},
     inside, until,
 };
@@ -168,6 +169,15 @@ fn hosts_keep_their_routes(site: &Site) -> Result<()> {
     for engine in &site.lab.engines {
         let route = engine.run(&["ip", "route", "get", &server.to_string()])?;
         ensure!(route.contains("dev eth0"), "{}: {route}", engine.name);
+    }
+    // A client there reaches the published ports, as through the routing mesh.
+    let client = Netns::new("ovd-publish-routed")?;
+    site.lab.underlay.attach(&client, "eth0", server.into(), 32, "routed")?;
+    client.ip("route add default dev eth0")?;
+    for engine in &site.lab.engines {
+        engine.netns.ip(&format!("route add {server} dev eth0"))?;
+        client_address(&client, engine.address, 8080)
+            .with_context(|| format!("{server} to {}", engine.name))?;
     }
     Ok(())
 }

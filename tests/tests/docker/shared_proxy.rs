@@ -116,6 +116,8 @@ fn names(site: &Site, job: &Container) -> Result<()> {
         let explained = overlay(manager, &["explain", from, to, "80"])?;
         ensure!(text(&explained, "to").starts_with("shop_app"), "{explained}");
     }
+    let explain = manager.run(&["sh", "-c", "\"$0\" explain shop_job app 80 2>&1", &binary()?])?;
+    ensure!(explain.contains("each of blog_app, shop_app"), "{explain}");
     for (object, name) in [("service", "shop_app"), ("endpoint", &job.id[..12])] {
         let shown = rows(manager, &[object, "show", name])?;
         ensure!(shown.len() == 2, "{shown:?}");

@@ -6,8 +6,8 @@ mod mesh;
 mod plugins;
 mod specs;
 mod swarm;
-mod targets;
 mod tasks;
+mod updates;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -34,8 +34,8 @@ pub(super) use self::{
     plugins::{ENTRYPOINT, SwarmNode},
     specs::{NetworkSpec, ServiceSpec},
     swarm::{Member, Swarm},
-    targets::TaskPorts,
     tasks::{MeshPort, Requested, Services, SwarmService},
+    updates::Updates,
 };
 use super::{find_engine, options::DOCKER_VNIS};
 

@@ -24,7 +24,7 @@ use tokio::{
 use super::{
     agent::{AgentApi, AgentError},
     driver::Driver,
-    engine::{Dockerd, Services, SwarmService, TaskPorts},
+    engine::{Dockerd, Services, SwarmService, Updates},
     policy_labels::{self, PolicyView},
     publish::{self, LEADER_GRACE, SwarmView},
 };
@@ -92,10 +92,10 @@ async fn poll<A: AgentApi>(
     labels: &watch::Sender<Option<SwarmView>>,
     policies: &watch::Sender<Option<PolicyView>>,
 ) {
-    let (mut state, mut ports) = (SyncState::default(), TaskPorts::default());
+    let (mut state, mut updates) = (SyncState::default(), Updates::default());
     loop {
         let start = Instant::now();
-        let result = engine.services(&mut ports).await;
+        let result = engine.services(&mut updates).await;
         let took = start.elapsed();
         let pause = match result {
             Ok(Some(Services { served, requested, specs, is_converging })) => {

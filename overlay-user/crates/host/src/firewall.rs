@@ -102,6 +102,9 @@ pub struct Interface {
     pub mesh_ports: Vec<NodePort>,
     /// If containers reach every port of the host instead of only the `allowed` ones: the exceptions.
     pub closed_ports: Option<Vec<NodePort>>,
+    /// The VIPs whose backends would take some external clients for neighbours, each with a subnet of those clients. They
+    /// are masqueraded.
+    pub masqueraded_clients: Vec<(IpAddr, IpNet)>,
     /// Whether its containers and those of other networks reach each other's ports at the host's addresses.
     pub shares_ports: bool,
     /// The other firewalls that must accept its traffic.

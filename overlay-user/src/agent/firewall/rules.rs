@@ -1,6 +1,9 @@
 //! Computes the desired nftables rules.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
 use ipnet::IpNet;
 use overlay_host::firewall::{ForwardRules, Interface, RestrictedPort, Rules, Translation};
@@ -49,6 +52,7 @@ impl Firewall {
                 avoided_ports: Vec::new(),
                 mesh_ports: mesh_ports(cluster, id.network()),
                 closed_ports: (network.publish && !self.egress_config.is_set).then(|| self.own_ports()),
+                masqueraded_clients: masqueraded_clients(cluster, &restricted, id.network()),
                 shares_ports: network.publish,
                 forward_rules: match (network.publish, self.config.forward_rules) {
                     (true, _) => ForwardRules::LikeDocker,
@@ -106,6 +110,28 @@ impl Firewall {
 fn mesh_ports(cluster: &Cluster, network: &str) -> Vec<NodePort> {
     let ports = cluster.published.iter().filter(|(_, to)| to.is_mesh() && to.service.network() == network);
     ports.map(|(at, _)| *at).collect()
+}
+
+/// The clients that a task would not reply to through its default route, because they are in one of its subnets. The routing
+/// mesh serves those. Ingress rules would take them for a node, so a `restricted` service does not.
+fn masqueraded_clients(
+    cluster: &Cluster,
+    restricted: &BTreeSet<&ServiceId>,
+    network: &str,
+) -> Vec<(IpAddr, IpNet)> {
+    let meshed = cluster.published.values().filter(|to| to.is_mesh() && to.service.network() == network);
+    let services: BTreeSet<_> = meshed.map(|to| &to.service).filter(|id| !restricted.contains(id)).collect();
+    let mut clients = Vec::new();
+    for (id, service) in services.into_iter().filter_map(|id| cluster.services.get_key_value(id)) {
+        let same = cluster.services.keys().filter(|other| other.name() == id.name());
+        for subnet in
+            same.filter_map(|other| cluster.networks.get(other.network())).flat_map(|own| &own.subnets)
+        {
+            let vips = service.vips.iter().filter(|vip| vip.is_ipv4() == subnet.addr().is_ipv4());
+            clients.extend(vips.map(|vip| (*vip, *subnet)));
+        }
+    }
+    clients
 }
 
 fn frontends(cluster: &Cluster) -> impl Iterator<Item = &Frontend> {

@@ -11,8 +11,7 @@ mod stacks;
 use anyhow::Result;
 use overlay_lab::docker::DockerLab;
 
-use super::has_ipvs;
-use crate::encrypted::has_wireguard;
+use crate::{encrypted::has_wireguard, ipvs::has_ipvs};
 
 /// The number of cases, from the first, that run without `--full`.
 pub(super) const IN_CI: usize = sample::CASES.len();

@@ -10,9 +10,10 @@ use ipnet::IpNet;
 use overlay_lab::{docker::Container, map_parallel};
 use serde_json::Value;
 
-use super::{cases::Case, has_ipvs, probe, script::Side};
+use super::{cases::Case, probe, script::Side};
 use crate::{
     cli::{status_field, text},
+    ipvs::has_ipvs,
     outside::SERVER,
 };
 

@@ -9,7 +9,7 @@ use overlay_lab::{
 use crate::{
     cli::{is_ours, overlay},
     egress::client_address,
-    ipvs::has_ipvs,
+    ipvs::runs_with_ipvs,
     scenario::NET,
     site::{CLIENT, Site},
 };
@@ -21,7 +21,7 @@ pub(super) const SERVER: &str = "echo 'user root; daemon off; events {} http { a
 #[test]
 fn a_node_without_the_plugin_uses_the_mesh_unless_rules_forbid_it() -> Result<()> {
     const NAME: &str = "publish::mesh::a_node_without_the_plugin_uses_the_mesh_unless_rules_forbid_it";
-    if !is_ours(NAME) || !has_ipvs(NAME) {
+    if !is_ours(NAME) || !runs_with_ipvs(NAME) {
         return Ok(());
     }
     let site = Site::without_answer("mesh")?;

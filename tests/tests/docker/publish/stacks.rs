@@ -13,7 +13,7 @@ use super::{datagram, mesh::SERVER};
 use crate::{
     cli::{is_ours, wait_reported},
     egress::client_address,
-    ipvs::has_ipvs,
+    ipvs::runs_with_ipvs,
     requests::{Kind, Requests},
     scenario::{NET, plugin},
     site::{CLIENT, Site},
@@ -141,7 +141,7 @@ fn well_known_stacks_work_and_log_the_client() -> Result<()> {
 #[test]
 fn the_proxy_stack_works_beside_the_routing_mesh() -> Result<()> {
     const NAME: &str = "publish::stacks::the_proxy_stack_works_beside_the_routing_mesh";
-    if !is_ours(NAME) || !has_ipvs(NAME) {
+    if !is_ours(NAME) || !runs_with_ipvs(NAME) {
         return Ok(());
     }
     let site = Site::without_answer("beside")?;

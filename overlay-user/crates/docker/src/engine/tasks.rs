@@ -1,24 +1,17 @@
 //! Lists a swarm's services and tasks on a manager.
-//!
-//! Parses only the fields needed, and without bollard: its task type has no addresses, and it fails on a service that
-//! is being updated.
+
+mod listed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_model::cluster::{PUBLISH_LABEL, ServiceId};
 use serde::Deserialize;
 
-use super::{
-    Dockerd, EngineError,
-    specs::{ServiceSpec, Spec},
-    targets::TaskPorts,
-};
-use crate::options::Options;
+use self::listed::{Service, Task, bare};
+use super::{Dockerd, EngineError, specs::ServiceSpec, updates::Updates};
 
 /// The tasks whose desired state is running: `{"desired-state":["running"]}`.
 const RUNNING_TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22running%22%5D%7D";
-/// The states of a task between its assignment to a node and `running`.
-const STARTING: [&str; 5] = ["assigned", "accepted", "preparing", "ready", "starting"];
 /// The states of a service whose tasks are being replaced.
 const UPDATING: [&str; 2] = ["updating", "rollback_started"];
 /// The states of a service whose tasks have all been replaced.
@@ -67,79 +60,9 @@ pub(crate) struct MeshPort {
     pub(crate) publish_mode: String,
 }
 
-#[derive(Debug, Deserialize)]
-struct Service {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "Spec")]
-    spec: Spec,
-    #[serde(rename = "Endpoint", default)]
-    endpoint: Endpoint,
-    #[serde(rename = "UpdateStatus", default)]
-    update: Option<Status>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct Endpoint {
-    #[serde(rename = "VirtualIPs", default)]
-    vips: Option<Vec<VirtualIp>>,
-    #[serde(rename = "Ports", default)]
-    ports: Option<Vec<MeshPort>>,
-}
-
-#[derive(Debug, Deserialize)]
-struct VirtualIp {
-    #[serde(rename = "NetworkID", default)]
-    network: String,
-    /// The address with its prefix length; empty on networks without a subnet.
-    #[serde(rename = "Addr", default)]
-    address: String,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Task {
-    #[serde(rename = "ID", default)]
-    id: String,
-    #[serde(rename = "ServiceID", default)]
-    service_id: String,
-    status: Status,
-    #[serde(default)]
-    networks_attachments: Option<Vec<Attachment>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Status {
-    #[serde(default)]
-    state: String,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Attachment {
-    network: Network,
-    #[serde(default)]
-    addresses: Option<Vec<String>>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Network {
-    #[serde(rename = "ID", default)]
-    id: String,
-    #[serde(rename = "DriverState", default)]
-    driver: Driver,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct Driver {
-    #[serde(rename = "Options", default)]
-    options: Option<BTreeMap<String, String>>,
-}
-
 impl Dockerd {
-    /// The services of the swarm; `None` if this is not a manager. `ports` carries over from one listing to the next.
-    pub(crate) async fn services(&self, ports: &mut TaskPorts) -> Result<Option<Services>, EngineError> {
+    /// The services of the swarm; `None` if this is not a manager. `updates` carries over from one listing to the next.
+    pub(crate) async fn services(&self, updates: &mut Updates) -> Result<Option<Services>, EngineError> {
         if self.manager().is_none() {
             return Ok(None);
         }
@@ -158,9 +81,10 @@ impl Dockerd {
         for task in &tasks {
             by_service.entry(&task.service_id).or_default().push(task);
         }
-        ports.begin();
+        updates.begin();
+        all.keep_left_networks(&tasks, updates);
         for service in &services {
-            all.add_backends(service, &by_service.remove(&service.id).unwrap_or_default(), ports);
+            all.add_backends(service, &by_service.remove(&service.id).unwrap_or_default(), updates);
         }
         Ok(Some(all))
     }
@@ -186,58 +110,69 @@ impl Services {
         }
     }
 
-    fn add_backends(&mut self, service: &Service, tasks: &[&Task], ports: &mut TaskPorts) {
-        let running = || tasks.iter().filter(|task| task.is_running());
-        let mut left_out = Vec::new();
-        if let Some(requested) = self.requested.get_mut(&service.spec.name)
-            && tasks.iter().any(|task| task.attachments().any(|attachment| attachment.network.publishes()))
-        {
+    /// Keeps the VIPs that a published port may still lead to, unless the swarm has given their addresses to others.
+    fn keep_left_networks(&mut self, tasks: &[Task], updates: &Updates) {
+        for (id, last) in updates.last_served() {
+            let Some((network, name)) = id.split_once('.').filter(|_| !self.served.contains_key(id)) else {
+                continue;
+            };
+            let mut attachments =
+                tasks.iter().flat_map(Task::attachments).filter(|it| it.network.id == network);
+            let is_taken = attachments.any(|it| it.address().as_ref() == Some(&last.vip))
+                || self
+                    .served
+                    .iter()
+                    .any(|(other, served)| other.starts_with(network) && served.vip == last.vip);
+            if self.requested.get(name).is_some_and(|requested| !requested.ids.is_empty()) && !is_taken {
+                self.served.insert(id.clone(), last.clone());
+            }
+        }
+    }
+
+    fn add_backends(&mut self, service: &Service, tasks: &[&Task], updates: &mut Updates) {
+        let name = &service.spec.name;
+        let mut running: Vec<&Task> = tasks.iter().copied().filter(|task| task.is_running()).collect();
+        let requested = self.requested.get_mut(name).filter(|requested| !requested.ids.is_empty());
+        let is_published = requested.is_some();
+        if let Some(requested) = requested {
             for task in tasks.iter().filter(|task| task.is_starting() || task.is_running()) {
-                ports.record(&task.id, &requested.mesh, COMPLETE.contains(&service.update_state()));
+                updates.record(&task.id, &requested.mesh, COMPLETE.contains(&service.update_state()));
             }
-            left_out = ports
-                .settle(&mut requested.mesh, &running().map(|task| task.id.as_str()).collect::<Vec<_>>());
+            requested.follow(name, &mut running, updates);
         }
-        for attachment in
-            running().filter(|task| !left_out.contains(&task.id.as_str())).flat_map(|task| task.attachments())
-        {
-            let id = ServiceId::new(&attachment.network.id, &service.spec.name);
-            if let Some(served) = id.ok().and_then(|id| self.served.get_mut(&id.to_string())) {
-                served.tasks.extend(attachment.addresses.iter().flatten().take(1).map(|ip| bare(ip)));
+        let mut backends = BTreeMap::<_, BTreeSet<_>>::new();
+        for attachment in running.iter().flat_map(|task| task.attachments()) {
+            backends.entry(attachment.service(name)).or_default().extend(attachment.address());
+        }
+        for (id, tasks) in backends {
+            let Some(served) = self.served.get_mut(&id) else { continue };
+            served.tasks = tasks;
+            if is_published {
+                updates.record_served(&id, served);
             }
         }
     }
 }
 
-impl Service {
-    fn update_state(&self) -> &str {
-        self.update.as_ref().map_or("", |update| &update.state)
+impl Requested {
+    /// Takes the targets and the networks of the `running` tasks, and removes those tasks that the ports could not use.
+    fn follow(&mut self, name: &str, running: &mut Vec<&Task>, updates: &Updates) {
+        if running.iter().any(|task| task.attachments().any(|it| it.network.options().publish)) {
+            let ids: Vec<&str> = running.iter().map(|task| task.id.as_str()).collect();
+            let others = updates.settle(&mut self.mesh, &ids);
+            running.retain(|task| !others.contains(&task.id.as_str()));
+        }
+        let ids = |task: &Task| {
+            let with_vip = task.attachments().filter(|it| it.address().is_some());
+            with_vip.map(|it| it.service(name)).collect::<BTreeSet<_>>()
+        };
+        let current = running.iter().find(|task| ids(task) == self.ids);
+        let Some(&model) = current.or_else(|| running.first()) else { return };
+        self.ids = ids(model);
+        // Another task in that network would reply through a different one.
+        if let Some(route) = model.default_route() {
+            let is_in = |task: &Task| task.attachments().any(|it| it.network.id == route);
+            running.retain(|task| !is_in(task) || task.default_route() == Some(route));
+        }
     }
-}
-
-impl Task {
-    fn is_starting(&self) -> bool {
-        STARTING.contains(&self.status.state.as_str())
-    }
-
-    fn is_running(&self) -> bool {
-        self.status.state == "running"
-    }
-
-    fn attachments(&self) -> impl Iterator<Item = &Attachment> {
-        self.networks_attachments.iter().flatten()
-    }
-}
-
-impl Network {
-    /// Whether it has the option `publish`.
-    fn publishes(&self) -> bool {
-        let texts = self.driver.options.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
-        Options::read(texts).is_ok_and(|options| options.publish)
-    }
-}
-
-/// Strips the prefix length from an address.
-fn bare(address: &str) -> String {
-    address.split('/').next().unwrap_or_default().to_owned()
 }

@@ -29,9 +29,13 @@ pub(super) fn marks(iface: &Interface) -> Vec<Rule> {
             PUBLISHED_FROM_NODE,
         ));
     }
-    // Traffic from the host's own address, also after masquerading, needs no mark and takes the fast path.
-    let own = iface.host.iter().flatten();
-    rules.extend(own.map(|ip| rule("the host itself").in_subnet(End::Source, (*ip).into()).accept()));
+    // Traffic from the host's own address, also after masquerading, needs no mark and takes the fast path. But only a mark
+    // leads from the number of a shared port to its target.
+    let own = iface.host.iter().flatten().map(|ip| {
+        let own = rule("the host itself").in_subnet(End::Source, (*ip).into());
+        if iface.shares_ports { own.untranslated() } else { own }.accept()
+    });
+    rules.extend(own);
     if iface.published {
         rules.push(marked(published(rule("published")), PUBLISHED));
     }

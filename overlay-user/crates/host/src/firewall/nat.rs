@@ -146,11 +146,18 @@ pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
     });
     // Other tables also forward ports to pods: those of kube-proxy and portmap.
     let with_ports = interfaces.iter().filter(|iface| !translations.is_empty() || iface.pods);
+    let neighbours = interfaces.iter().flat_map(|iface| {
+        iface.masqueraded_clients.iter().map(|(vip, clients)| {
+            let rule = Rule::new("a client in the backend's subnet").in_subnet(End::Source, *clients);
+            rule.daddr(*vip).oifname(&iface.device).was_translated().masquerade()
+        })
+    });
     let published = forward_stats::count_published(rules, forward_stats::PUBLISHED_FORWARDED);
     published
         .chain(egress)
         .chain(external_backends)
         .chain(loopback)
+        .chain(neighbours)
         .chain(with_ports.map(return_path))
         .collect()
 }

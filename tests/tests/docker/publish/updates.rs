@@ -1,4 +1,4 @@
-//! Updates that change the target of a published port.
+//! Updates that change the target or the network of a published port.
 
 use std::{thread, time::Duration};
 
@@ -16,10 +16,10 @@ const SERVER: &str = "echo \"user root; daemon off; events {} http { access_log 
 
 #[test]
 fn a_port_follows_the_tasks_that_run() -> Result<()> {
-    if !is_ours("publish::targets::a_port_follows_the_tasks_that_run") {
+    if !is_ours("publish::updates::a_port_follows_the_tasks_that_run") {
         return Ok(());
     }
-    let site = Site::without_answer("targets")?;
+    let site = Site::without_answer("updates")?;
     site.lab.network_create(NET, &["--opt", "publish"])?;
     let options = [
         "--endpoint-mode=vip",
@@ -29,25 +29,30 @@ fn a_port_follows_the_tasks_that_run() -> Result<()> {
         "--update-order=start-first",
         "--update-delay=3s",
         "--update-failure-action=rollback",
-        "--health-cmd=[ -z \"$SICK\" ]",
+        "--health-cmd=sleep 2; [ -z \"$SICK\" ]",
         "--health-interval=1s",
     ];
     site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", SERVER])?;
     site.lab.wait_tasks("web", 2)?;
     site.reached(8080)?;
-    let failed = update(&site, "SICK=1", "rollback_completed")?;
+    let retarget = ["--publish-rm=80", "--publish-add=8080:81", "--env-add=PORT=81"];
+    let failed = update(&site, &[&retarget[..], &["--env-add=SICK=1"]].concat(), "rollback_completed")?;
     ensure!(failed == 0, "{failed} requests fail in an update that is rolled back");
-    // The port and its backends do not change at the same instant.
-    let failed = update(&site, "SICK=", "completed")?;
-    figure("targets", "requests that fail when the target changes", failed);
-    ensure!(failed <= site.lab.engines.len(), "{failed} requests fail");
-    site.reached(8080)
+    // This one precedes the other by name, so it gets the default route.
+    site.lab.network_create("first", &["--opt", "publish"])?;
+    for options in [&retarget[..], &["--network-add=first"], &["--network-rm=first"]] {
+        let failed = update(&site, options, "completed")?;
+        figure("updates", &format!("requests that fail after {}", options[0]), failed);
+        // The port and its backends do not change at the same instant.
+        ensure!(failed <= site.lab.engines.len(), "{failed} requests fail after {options:?}");
+        site.reached(8080)?;
+    }
+    Ok(())
 }
 
-/// Changes the target, and counts the requests that fail until the update has this state.
-fn update(site: &Site, variable: &str, state: &str) -> Result<usize> {
-    let options = ["--publish-rm=80", "--publish-add=8080:81", "--env-add=PORT=81", "--env-add", variable];
-    site.lab.service_update("web", &options)?;
+/// Counts the requests that fail until an update has this state.
+fn update(site: &Site, options: &[&str], state: &str) -> Result<usize> {
+    site.lab.service_update("web", options)?;
     let mut failed = 0;
     until(state, 2 * CONVERGE_TIMEOUT, || {
         let requests =
@@ -58,7 +63,7 @@ fn update(site: &Site, variable: &str, state: &str) -> Result<usize> {
             "service",
             "inspect",
             "--format",
-            "{{.UpdateStatus.State}}",
+            "{{if .UpdateStatus}}{{.UpdateStatus.State}}{{end}}",
             "web",
         ])?;
         ensure!(now == state, "it is {now}");

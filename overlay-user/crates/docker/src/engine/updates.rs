@@ -1,35 +1,52 @@
-//! Follows the target ports of a service's tasks through an update that changes them.
+//! Remembers what the earlier tasks of a service still have while an update replaces them, and the engine no longer lists:
+//! their target ports, and the VIPs in the networks that the service has left.
 //!
-//! A task keeps the ports that its service had when it was created, but the engine does not list them. Like the routing
-//! mesh, we forward to the earlier tasks until one with the new target runs, and then only to those with it.
+//! Like the routing mesh, a published port leads to the earlier tasks until a new one runs, and then only to new ones.
 
 use std::collections::BTreeMap;
 
-use super::MeshPort;
+use super::{MeshPort, SwarmService};
 
-/// The ports of each task, by its ID.
 #[derive(Debug, Default)]
-pub(crate) struct TaskPorts {
-    listed: BTreeMap<String, Vec<MeshPort>>,
-    previous: BTreeMap<String, Vec<MeshPort>>,
+pub(crate) struct Updates {
+    now: Listing,
+    last: Listing,
 }
 
-impl TaskPorts {
+#[derive(Debug, Default)]
+struct Listing {
+    /// The ports of each task, by its ID.
+    ports: BTreeMap<String, Vec<MeshPort>>,
+    /// The services with published ports whose tasks run, by `NETWORK.NAME`.
+    served: BTreeMap<String, SwarmService>,
+}
+
+impl Updates {
     /// Begins a listing. The next one forgets the tasks that this one does not record.
     pub(super) fn begin(&mut self) {
-        self.previous = std::mem::take(&mut self.listed);
+        self.last = std::mem::take(&mut self.now);
     }
 
     /// Records a task. It has its service's `ports` if it is new, or if the service's last update `is_complete`.
     pub(super) fn record(&mut self, task: &str, ports: &[MeshPort], is_complete: bool) {
-        let known = self.previous.remove(task).filter(|_| !is_complete);
-        self.listed.insert(task.to_owned(), known.unwrap_or_else(|| ports.to_vec()));
+        let known = self.last.ports.remove(task).filter(|_| !is_complete);
+        self.now.ports.insert(task.to_owned(), known.unwrap_or_else(|| ports.to_vec()));
+    }
+
+    /// Records a service in a network of its running tasks.
+    pub(super) fn record_served(&mut self, id: &str, served: &SwarmService) {
+        self.now.served.insert(id.to_owned(), served.clone());
+    }
+
+    /// The services that the last listing has recorded. One that is not recorded again thus outlasts its ports by a listing.
+    pub(super) const fn last_served(&self) -> &BTreeMap<String, SwarmService> {
+        &self.last.served
     }
 
     /// Sets the targets of a service's `ports` to those of its `running` tasks, and returns the tasks that have others.
     pub(super) fn settle<'t>(&self, ports: &mut [MeshPort], running: &[&'t str]) -> Vec<&'t str> {
         let target = |task: &str, port: &MeshPort| {
-            let mut own = self.listed.get(task).into_iter().flatten();
+            let mut own = self.now.ports.get(task).into_iter().flatten();
             let same =
                 own.find(|own| (&own.protocol, own.published_port) == (&port.protocol, port.published_port));
             same.map_or(port.target_port, |own| own.target_port)
@@ -51,7 +68,7 @@ mod tests {
 
     #[test]
     fn the_target_changes_when_the_first_new_task_runs() {
-        let mut tasks = TaskPorts::default();
+        let mut tasks = Updates::default();
         let mut list = |target_port, listed: &[&'static str], running: &[&'static str], is_complete| {
             let mut ports = [MeshPort { published_port: 443, target_port, ..MeshPort::default() }];
             tasks.begin();

@@ -1,0 +1,146 @@
+//! Services and tasks as the engine lists them.
+//!
+//! Only the fields needed, and without bollard: its task type has no addresses, and it fails on a service that is being
+//! updated.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::MeshPort;
+use crate::{engine::specs::Spec, options::Options};
+
+/// The states of a task between its assignment to a node and `running`.
+const STARTING: [&str; 5] = ["assigned", "accepted", "preparing", "ready", "starting"];
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Service {
+    #[serde(rename = "ID")]
+    pub(super) id: String,
+    #[serde(rename = "Spec")]
+    pub(super) spec: Spec,
+    #[serde(rename = "Endpoint", default)]
+    pub(super) endpoint: Endpoint,
+    #[serde(rename = "UpdateStatus", default)]
+    update: Option<Status>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Endpoint {
+    #[serde(rename = "VirtualIPs", default)]
+    pub(super) vips: Option<Vec<VirtualIp>>,
+    #[serde(rename = "Ports", default)]
+    pub(super) ports: Option<Vec<MeshPort>>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct VirtualIp {
+    #[serde(rename = "NetworkID", default)]
+    pub(super) network: String,
+    /// The address with its prefix length; empty on networks without a subnet.
+    #[serde(rename = "Addr", default)]
+    pub(super) address: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Task {
+    #[serde(rename = "ID", default)]
+    pub(super) id: String,
+    #[serde(rename = "ServiceID", default)]
+    pub(super) service_id: String,
+    status: Status,
+    #[serde(default)]
+    networks_attachments: Option<Vec<Attachment>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Status {
+    #[serde(default)]
+    state: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Attachment {
+    pub(super) network: Network,
+    #[serde(default)]
+    addresses: Option<Vec<String>>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Network {
+    #[serde(rename = "ID", default)]
+    pub(super) id: String,
+    #[serde(rename = "DriverState", default)]
+    driver: Driver,
+    #[serde(rename = "Spec", default)]
+    spec: NetworkSpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct NetworkSpec {
+    #[serde(rename = "Name")]
+    name: String,
+    #[serde(rename = "IPv6Enabled")]
+    has_ipv6: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Driver {
+    #[serde(rename = "Options", default)]
+    options: Option<BTreeMap<String, String>>,
+}
+
+impl Service {
+    pub(super) fn update_state(&self) -> &str {
+        self.update.as_ref().map_or("", |update| &update.state)
+    }
+}
+
+impl Task {
+    pub(super) fn is_starting(&self) -> bool {
+        STARTING.contains(&self.status.state.as_str())
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.status.state == "running"
+    }
+
+    pub(super) fn attachments(&self) -> impl Iterator<Item = &Attachment> {
+        self.networks_attachments.iter().flatten()
+    }
+
+    /// The one of our networks that has its default route. Docker prefers dual-stack networks, then the first by name.
+    pub(super) fn default_route(&self) -> Option<&str> {
+        let egress = self.attachments().map(|it| &it.network).filter(|network| network.options().egress);
+        egress
+            .min_by_key(|network| (!network.spec.has_ipv6, &network.spec.name))
+            .map(|network| network.id.as_str())
+    }
+}
+
+impl Attachment {
+    pub(super) fn address(&self) -> Option<String> {
+        self.addresses.iter().flatten().next().map(|address| bare(address))
+    }
+
+    /// The `NETWORK.NAME` of a service in this network.
+    pub(super) fn service(&self, name: &str) -> String {
+        format!("{}.{name}", self.network.id)
+    }
+}
+
+impl Network {
+    pub(super) fn options(&self) -> Options {
+        let texts = self.driver.options.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
+        Options::read(texts).unwrap_or_default()
+    }
+}
+
+/// Strips the prefix length from an address.
+pub(super) fn bare(address: &str) -> String {
+    address.split('/').next().unwrap_or_default().to_owned()
+}
