@@ -10,19 +10,18 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{Host, command::run};
+use crate::{Host, command::run, docker::Engine};
 
 /// The variable with the directory of the unpacked packages.
 const DIRECTORY: &str = "OVERLAY_HOST_SOFTWARE_DIR";
-/// Takes that directory and a scratch directory. Exits when its standard input closes, which kills the daemons.
-const INIT: &str = r#"set -e
-mount -t tmpfs scratch "$1"
+/// Takes that directory and a scratch directory.
+const MOUNT: &str = r#"mount -t tmpfs scratch "$1"
 mkdir "$1/upper" "$1/work"
 mount -t overlay usr -o "lowerdir=$0/usr:/usr" /usr
 mount -t overlay etc -o "lowerdir=$0/etc:/etc,upperdir=$1/upper,workdir=$1/work" /etc
-for dir in /run /var/log /var/tmp; do mount -t tmpfs scratch $dir; done
-echo ready
-read -r _"#;
+for dir in /var/log /var/tmp; do mount -t tmpfs scratch $dir; done"#;
+/// Exits when its standard input closes, which kills the daemons.
+const INIT: &str = "mount -t tmpfs scratch /run; echo ready; read -r _";
 
 /// The namespaces in which the software of one host runs.
 #[derive(Debug)]
@@ -34,12 +33,19 @@ impl HostSoftware {
         env::var_os(DIRECTORY).is_some_and(|dir| Path::new(&dir).is_dir())
     }
 
+    /// Adds the software to the host of a Docker engine, which has such namespaces already.
+    pub fn add_to(engine: &Engine) -> Result<()> {
+        let root = env::var(DIRECTORY).context(DIRECTORY)?;
+        engine.run(&["sh", "-ec", &format!("mkdir \"$1\"\n{MOUNT}"), &root, "/run/software"]).map(drop)
+    }
+
     /// Creates the namespaces.
     pub fn start(host: &Host) -> Result<Self> {
         let (root, scratch) = (env::var_os(DIRECTORY).context(DIRECTORY)?, host.dir.join("software"));
         fs::create_dir_all(&scratch)?;
         let mut command = host.netns.command("unshare");
-        command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", INIT]);
+        command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec"]);
+        command.arg(format!("{MOUNT}\n{INIT}"));
         let mut this =
             Self(command.arg(root).arg(scratch).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
         let mut line = String::new();

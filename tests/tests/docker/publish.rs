@@ -121,7 +121,7 @@ fn every_kind_of_client(site: &Site, tasks: [&Container; 2]) -> Result<()> {
     let manager = site.lab.manager()?;
     manager.docker(&["run", "--detach", "--name", "bridged", BUSYBOX, "sleep", "1000000"])?;
     for engine in &site.lab.engines {
-        for to in [Ipv4Addr::LOCALHOST, engine.address] {
+        for to in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 1, 1), engine.address] {
             client_address(&engine.netns, to, 8080).with_context(|| format!("{} to {to}", engine.name))?;
         }
         for container in ["bridged", &tasks[0].id, &tasks[1].id] {

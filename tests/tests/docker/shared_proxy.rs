@@ -89,14 +89,26 @@ fn page(site: &Site, from: &Container, to: &str) -> Result<String> {
 fn remedy(site: &Site, job: &Container, proxy: &Container) -> Result<()> {
     let (manager, node) = (site.lab.manager()?, site.lab.engine(1)?.address.to_string());
     site.lab.service_update("blog_app", &["--label-add", "overlay.publish=9001:80"])?;
+    let script = "\"$0\" explain \"$@\" 2>&1 || true";
+    let explain = |port| manager.run(&["sh", "-c", script, &binary()?, &job.id[..12], &node, port]);
     let remedy = until("it names the policy", CONVERGE_TIMEOUT, || {
-        let explain = "\"$0\" explain \"$1\" \"$2\" 9001 2>&1 || true";
-        let printed = manager.run(&["sh", "-c", explain, &binary()?, &job.id[..12], &node])?;
+        let printed = explain("9001")?;
         Ok(printed.split_once("run: docker ").context(printed.clone())?.1.to_owned())
     })?;
     manager.run(&["sh", "-c", &format!("docker {remedy} --detach")])?;
     until("the remedy works", CONVERGE_TIMEOUT, || page(site, job, "blog_app"))?;
-    page(site, proxy, "blog_app").map(drop)
+    page(site, proxy, "blog_app")?;
+    site.lab.service_create(
+        "idle",
+        "edge_net",
+        &["--endpoint-mode=vip", "--replicas=0", "--publish=9002:80"],
+        &[WEB],
+    )?;
+    until("it names the service", CONVERGE_TIMEOUT, || {
+        let printed = explain("9002")?;
+        ensure!(printed.contains("docker service ps --no-trunc idle"), "{printed}");
+        Ok(())
+    })
 }
 
 /// The name of a global service's task exceeds the 63 characters that the agent keeps.

@@ -13,6 +13,9 @@ use crate::{egress::client_address, scenario::swarm, vips::ANSWER};
 
 /// The client's address on the underlay.
 pub(crate) const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 99);
+/// A command for the image `WEB` that responds with the client's address.
+pub(crate) const ECHO_CLIENT: &str = "echo 'user root; daemon off; events {} http { access_log off; server { return 200 $remote_addr; } }' \
+    > /nginx.conf; exec nginx -c /nginx.conf";
 
 pub(crate) struct Site {
     pub(crate) lab: DockerLab,

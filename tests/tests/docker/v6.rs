@@ -1,15 +1,20 @@
 //! IPv6 networks with the plugin's IPAM driver. Docker's own allocator hands out the same addresses on every host.
 
+use std::net::IpAddr;
+
 use anyhow::{Result, ensure};
+use ipnet::IpNet;
 use overlay_lab::{
     docker::{CONVERGE_TIMEOUT, Container, DockerLab, StopSignal, WEB},
     skip, until,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     addresses::{allocated, network},
+    cli::{is_ours, rows},
     scenario::{NET, all_reach, plugin, services, swarm},
+    site::{ECHO_CLIENT, Site},
 };
 
 #[test]
@@ -40,6 +45,45 @@ fn services_reach_each_other_over_v6() -> Result<()> {
             let pools = allocated(&lab, host)?;
             ensure!(pools.is_empty(), "h{} has allocated {}", host + 1, json!(pools));
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn published_ports_of_a_dual_stack_network_are_ipv4() -> Result<()> {
+    if !is_ours("v6::published_ports_of_a_dual_stack_network_are_ipv4") {
+        return Ok(());
+    }
+    let site = Site::without_answer("sixports")?;
+    let (lab, manager) = (&site.lab, site.lab.manager()?);
+    for engine in &lab.engines {
+        engine.netns.sysctl("net/ipv6/conf/all/forwarding", "1")?;
+    }
+    let subnets =
+        "--ipv6 --subnet 10.9.0.0/24 --ip-range 10.9.0.128/25 --subnet fd00:9::/64 -o publish --ipam-driver";
+    lab.network_create(NET, &[&subnets.split(' ').collect::<Vec<_>>()[..], &[&lab.driver]].concat())?;
+    // The allocator tries the IPv6 pool first for about one in eight.
+    for number in 0..48 {
+        lab.service_create(&format!("s{number}"), NET, &["--endpoint-mode=vip", "--replicas=0"], &[WEB])?;
+    }
+    lab.service_create(
+        "web",
+        NET,
+        &["--endpoint-mode=vip", "--publish=8080:80"],
+        &[WEB, "sh", "-c", ECHO_CLIENT],
+    )?;
+    site.reached(8080)?;
+    let range: IpNet = "10.9.0.128/25".parse()?;
+    let vips: Vec<_> =
+        rows(manager, &["service", "list"])?.iter().map(|row| row["vips"][0].clone()).collect();
+    let is_in_range = |vip: &&Value| {
+        vip.as_str().and_then(|vip| vip.parse::<IpAddr>().ok()).is_some_and(|vip| range.contains(&vip))
+    };
+    ensure!(vips.iter().filter(is_in_range).count() == 49, "the VIPs are {vips:?}");
+    manager.run(&["sh", "-c", "docker service rm $(docker service ls --quiet)"])?;
+    lab.network_remove(NET)?;
+    until("all addresses are released", CONVERGE_TIMEOUT, || {
+        ensure!(allocated(lab, 0)?.is_empty(), "some are left");
         Ok(())
     })
 }

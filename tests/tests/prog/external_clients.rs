@@ -2,13 +2,15 @@
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
 use etherparse::{IpNumber, PacketBuilder};
 use overlay_common::{
     Counter, DropReason,
-    map::{Fdb, Net, Port},
+    conntrack::Seconds,
+    header::protocol,
+    map::{Backend, Fdb, Net, Port, Vip, VipKey},
     mark,
 };
 use overlay_tests::{
@@ -170,4 +172,27 @@ fn only_external_clients_are_tracked() {
     let request = services::udp(&client(&REMOTE), &OWN, (40_000, 53));
     kernel.redirects(Hook::FromUnderlay, &vxlan(VTEP, VNI, &request), Counter::FromUnderlay);
     assert_eq!(tracked(), 2, "the control");
+}
+
+#[test]
+fn a_vip_that_lists_its_published_ports_has_no_others_for_their_clients() {
+    let mut kernel = kernel(&[], true);
+    let all = VipKey::all(VNI, IpAddr::from(SERVICE.v4).into());
+    let published = VipKey { protocol: protocol::TCP, port: [0, 80], clients: VipKey::EXTERNAL, ..all };
+    let backend = Backend::new(IpAddr::from(REMOTE.v4).into(), REMOTE.mac);
+    kernel.services.set(all, Vip { flags: Vip::LISTS_PUBLISHED, ..Vip::new(1, [0; 2]) }, &[backend]);
+    kernel.services.set(
+        published,
+        Vip::with_own_backends(1, Seconds(0)),
+        &[Backend { port: [0, 90], ..backend }],
+    );
+    let external = client(&OWN);
+    for (source_port, from, mark, target) in
+        [(1, &external, mark::PUBLISHED, 90), (2, &OWN, mark::PUBLISHED_FROM_NODE, 90), (3, &OWN, 0, 80)]
+    {
+        let sent = marked(&kernel, &services::tcp(from, &SERVICE, (source_port, 80), "S"), mark);
+        assert_eq!(read(&sent.frame).inner, services::tcp(from, &REMOTE, (source_port, target), "S"));
+    }
+    let other_port = marked(&kernel, &services::tcp(&external, &SERVICE, (4, 81), "S"), mark::PUBLISHED);
+    assert!(other_port.deltas.contains_key(&Event::Drop(VNI, DropReason::NoBackend.name())));
 }

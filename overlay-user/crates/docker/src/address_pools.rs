@@ -38,6 +38,9 @@ struct Owner {
     /// The network that the allocator requested it for, empty until known; `None` if the owner is libnetwork.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     allocates: Option<String>,
+    /// The `--ip-range` in the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    range: Option<IpNet>,
     addresses: Counts,
 }
 
@@ -128,6 +131,23 @@ impl Allocations {
         if is_new {
             self.forget(&former);
         }
+    }
+
+    /// Records the part of a pool from which an owner's addresses are picked.
+    pub(super) fn set_range(&mut self, pool: IpNet, owner: &str, range: Option<IpNet>) {
+        if let Some(owner) = self.0.get_mut(&pool).and_then(|state| state.owners.get_mut(owner)) {
+            owner.range = range;
+        }
+    }
+
+    /// The network that the allocator requested a pool for, and its IPv4 pools, each with its range.
+    pub(super) fn ipv4_pools(&self, pool: IpNet, owner: &str) -> Option<(String, Vec<(IpNet, IpNet)>)> {
+        let network = self.0.get(&pool)?.owners.get(owner)?.allocates.as_ref()?;
+        let pools = self.0.iter().filter(|(pool, _)| pool.addr().is_ipv4()).filter_map(|(pool, state)| {
+            let owner = state.owners.values().find(|owner| owner.allocates.as_ref() == Some(network))?;
+            Some((*pool, owner.range.unwrap_or(*pool)))
+        });
+        Some((network.clone(), pools.collect()))
     }
 
     /// The allocator's pools and owner IDs for the networks that match.

@@ -121,7 +121,10 @@ impl<A: AgentApi> Driver<A> {
             }
         };
         if self.scope() == Scope::Swarm {
-            self.update(|content| content.allocations.request_pool(id.pool, &id.owner))?;
+            self.update(|content| {
+                content.allocations.request_pool(id.pool, &id.owner);
+                content.allocations.set_range(id.pool, &id.owner, id.range);
+            })?;
         }
         tracing::debug!(pool = id.text(), "pool requested");
         Ok(Pool { pool_id: id.text(), pool: id.pool.to_string() })
@@ -195,6 +198,7 @@ impl<A: AgentApi> Driver<A> {
         let is_allocator = request.options.contains_key(ALLOCATOR);
         let ip = match (request.address.as_str(), is_gateway) {
             ("", true) => self.gateway_of(&id).await?,
+            ("", false) if is_allocator => self.allocator_address(&id).await?,
             ("", false) => self.free_address(&id).await?,
             (given, _) => given
                 .parse()
@@ -238,6 +242,19 @@ impl<A: AgentApi> Driver<A> {
         // The first address of an IPv6 subnet is the subnet-router anycast address (RFC 4291 section 2.6.1).
         let first = id.pool.hosts().find(|ip| ip.is_ipv4() || *ip != id.pool.network());
         known.or(first).ok_or_else(|| exhausted(id.pool))
+    }
+
+    /// Like `free_address`, but IPv4 in a network with the option `publish`, whichever pool the allocator tries first. A
+    /// service has one VIP, and the routing mesh that it replaces is IPv4.
+    async fn allocator_address(&self, id: &PoolId) -> Result<IpAddr, DriverError> {
+        let siblings = self.read(|content| content.allocations.ipv4_pools(id.pool, &id.owner));
+        if let Some((network, pools)) = siblings.filter(|_| id.pool.addr().is_ipv6())
+            && let Some((pool, range)) = pools.first()
+            && self.agent().network(&network).await.is_ok_and(|network| network.publish)
+        {
+            return self.unallocated_address(*pool, *range).await;
+        }
+        self.free_address(id).await
     }
 
     async fn free_address(&self, id: &PoolId) -> Result<IpAddr, DriverError> {

@@ -77,7 +77,7 @@ enum Progress {
     Done,
     /// The changes are left to the leader, for a grace period.
     LeftToLeader,
-    /// A service does not exist yet, or a network has no name yet.
+    /// A service does not exist yet, a network has no name yet, or a change is to be verified.
     Pending,
 }
 
@@ -109,10 +109,13 @@ async fn sync<A: AgentApi>(
         requested: &view.requested,
         egress: egress.iter().map(|network| (network.name.as_str(), network.publish)).collect(),
         foreign: others.iter().map(|(id, other)| (id.as_str(), other.name.as_str())).collect(),
-        services: services.iter().map(|service| service.id.as_str()).collect(),
+        services: services
+            .iter()
+            .map(|service| (service.id.as_str(), service.vips.iter().any(|vip| !vip.contains(':'))))
+            .collect(),
         mesh_vni,
     };
-    let Plan { steps, mut problems, is_pending } = swarm.plan(&existing);
+    let Plan { steps, mut problems, mut is_pending } = swarm.plan(&existing);
     if !steps.is_empty() && !may_apply {
         return Ok(Progress::LeftToLeader);
     }
@@ -126,7 +129,8 @@ async fn sync<A: AgentApi>(
             (Err(AgentError::Refused(why)), Step::Publish(name, create)) => {
                 problems.push(swarm.refusal(name, create.mesh_vni.is_some(), &why));
             }
-            _ => {}
+            // The sync of services may have deleted this one meanwhile, and with it the port.
+            _ => is_pending = true,
         }
     }
     // A range of ports may be refused for one reason.

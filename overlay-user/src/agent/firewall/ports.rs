@@ -213,6 +213,10 @@ fn describe(to: &Destination, state: &State) -> String {
     }
 }
 
+/// Where a port of the routing mesh is open on loopback. Debian and Ubuntu resolve the hostname to the second. Other addresses
+/// stay with their listeners, such as systemd-resolved.
+const LOOPBACK: [Ipv4Addr; 2] = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 1, 1)];
+
 /// The host ports of all published services.
 pub(super) fn service_ports(cluster: &Cluster) -> Vec<HostPort> {
     cluster.published.iter().filter_map(|(at, to)| service_port(cluster, *at, to)).collect()
@@ -228,8 +232,8 @@ pub(super) fn service_port(cluster: &Cluster, at: NodePort, to: &Published) -> O
     });
     let mut translations: Vec<Translation> = translations.collect();
     let loopback = translations.iter().find(|port| to.is_mesh() && port.to.is_ipv4());
-    let loopback = loopback.map(|port| Translation { address: Some(Ipv4Addr::LOCALHOST.into()), ..*port });
-    translations.extend(loopback);
+    let loopback = loopback.map(|port| LOOPBACK.map(|ip| Translation { address: Some(ip.into()), ..*port }));
+    translations.extend(loopback.into_iter().flatten());
     (!translations.is_empty()).then(|| HostPort {
         at,
         to: Destination::Service(to.service.clone()),

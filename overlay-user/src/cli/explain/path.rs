@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::{Context as _, Result};
 use ipnet::IpNet;
 use overlay_api::types::{
-    EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, RouteInfo, ServiceInfo,
+    EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, PublishedInfo, RouteInfo, ServiceInfo,
 };
 use overlay_host::traffic::Probe;
 use overlay_util::words::quoted;
@@ -25,6 +25,7 @@ pub(super) struct Directory {
     pub(super) dead_nodes: Vec<String>,
     /// The nodes' addresses on the underlay.
     pub(super) node_ips: Vec<IpAddr>,
+    pub(super) published: Vec<PublishedInfo>,
 }
 
 /// Where a probe is to go.
@@ -61,6 +62,7 @@ impl Directory {
             endpoints: agents.endpoints().await?,
             services: agents.services().await?,
             networks: client.get("/v1/networks").await?,
+            published: client.get("/v1/published").await?,
             routes: client.get("/v1/routes").await?,
         })
     }
@@ -128,18 +130,13 @@ impl Directory {
                 probe,
             );
         };
-        let is_backend = |endpoint: &&EndpointInfo| {
-            service.is_some_and(|service| {
-                service.backends.iter().any(|backend| backend.endpoint.as_ref() == Some(&endpoint.id))
-            })
-        };
         Ok(Path {
             from: client.clone(),
             network: self.network(&client.network)?,
             to: endpoint.map_or(to, container::name).to_owned(),
             address: literal.map_or_else(|| address.parse(), Ok)?,
             probe,
-            servers: endpoint.into_iter().chain(self.endpoints.iter().filter(is_backend)).cloned().collect(),
+            servers: endpoint.into_iter().cloned().chain(self.backends(service)).collect(),
             service: service.cloned(),
             unrouted: (self.distance(&client.network, network) == 2)
                 .then(|| self.network(network))
@@ -156,18 +153,34 @@ impl Directory {
             .collect::<Result<Vec<_>>>()?;
         let best = all.into_iter().max_by_key(|(_, network)| (contains(network, address), network.egress));
         let (client, network) = best.context("the container has no endpoint")?;
-        let (to, servers, is_to_node) = (address.to_string(), Vec::new(), self.node_ips.contains(&address));
+        let is_to_node = self.node_ips.contains(&address);
+        let is_probed = |port: &&PublishedInfo| {
+            (Some(port.port), port.protocol.as_str()) == (probe.port(), probe.protocol())
+        };
+        let port = self.published.iter().find(is_probed).filter(|_| is_to_node);
+        let published = port.and_then(|port| self.services.iter().find(|service| service.id == port.service));
+        // From another network, the connection is masqueraded, and its backend cannot be told.
+        let service = published.filter(|service| self.distance(&client.network, &service.network) < 2);
         Ok(Path {
             from: client.clone(),
             network,
-            to,
+            to: published.map_or_else(|| address.to_string(), |service| service.name.clone()),
             address,
             probe,
-            servers,
-            service: None,
+            servers: self.backends(service),
+            service: service.cloned(),
             unrouted: None,
             is_to_node,
         })
+    }
+
+    fn backends(&self, service: Option<&ServiceInfo>) -> Vec<EndpointInfo> {
+        let ids: Vec<_> = service
+            .iter()
+            .flat_map(|service| &service.backends)
+            .flat_map(|backend| &backend.endpoint)
+            .collect();
+        self.endpoints.iter().filter(|endpoint| ids.contains(&&endpoint.id)).cloned().collect()
     }
 }
 

@@ -35,6 +35,7 @@ fn path(to: &str) -> anyhow::Result<Path> {
         routes: Vec::new(),
         dead_nodes: Vec::new(),
         node_ips: Vec::new(),
+        published: Vec::new(),
     };
     directory.path("web", to, Probe::Tcp(80))
 }

@@ -1,27 +1,28 @@
 //! Published ports and egress behind the firewalls that Docker opens for itself, and across restarts.
 
-use std::path::Path;
-
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
+    HostSoftware,
     docker::{CONVERGE_TIMEOUT, Engine, StopSignal, WEB},
-    skip, until,
+    until,
 };
 
-use super::{fetch, mesh::SERVER as ECHO_CLIENT};
+use super::fetch;
 use crate::{
     cli::{is_ours, overlay, text, wait_reported},
     egress::client_address,
     outside::{self, SERVER},
     scenario::{NET, lab},
-    site::Site,
+    site::{ECHO_CLIENT, Site},
 };
 
-const FIREWALLD: &str = "/usr/sbin/firewalld";
-/// Its configuration is not the machine's.
-const START_FIREWALLD: &str = "mkdir -p /run/dbus /run/fw; cp /etc/firewalld/firewalld.conf /run/fw; \
-    dbus-daemon --system --fork --nopidfile; \
-    setsid -f firewalld --nofork --system-config /run/fw --log-file /run/fw.log >/dev/null 2>&1";
+/// Starts it, and first a system bus without access control.
+const START_FIREWALLD: &str = r#"if mkdir /run/dbus; then
+echo '<busconfig><type>system</type><listen>unix:path=/run/dbus/system_bus_socket</listen><policy context="default">
+<allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>' > /run/dbus/system.conf
+dbus-daemon --config-file /run/dbus/system.conf --fork
+fi >/dev/null 2>&1
+setsid -f firewalld --nofork >/dev/null 2>&1"#;
 /// Removes what the kernel and `/run` lose in a reboot.
 const POWER_CYCLE: &str = "rm -rf /sys/fs/bpf/overlay /run/overlay; nft flush ruleset; \
     for link in /sys/class/net/ov*; do ip link delete ${link##*/} || true; done";
@@ -69,16 +70,12 @@ fn allowlist(site: &Site, program: &str) -> Result<()> {
 
 #[test]
 fn firewalld_needs_no_rules_by_hand() -> Result<()> {
-    const NAME: &str = "publish::firewalls::firewalld_needs_no_rules_by_hand";
-    if !Path::new(FIREWALLD).exists() {
-        skip(NAME, "firewalld is not installed, and installing it would enable it on this machine");
-        return Ok(());
-    }
-    if !is_ours(NAME) {
+    if !is_ours("publish::firewalls::firewalld_needs_no_rules_by_hand") {
         return Ok(());
     }
     let site = Site::of(lab("firewalld", 1, true)?, "firewalld")?;
     let host = site.lab.manager()?;
+    HostSoftware::add_to(host)?;
     start_firewalld(host)?;
     host.restart(StopSignal::Term)?;
     site.lab.wait_ready(0)?;

@@ -11,12 +11,8 @@ use crate::{
     egress::client_address,
     ipvs::runs_with_ipvs,
     scenario::NET,
-    site::{CLIENT, Site},
+    site::{CLIENT, ECHO_CLIENT, Site},
 };
-
-/// Responds with the client's address.
-pub(super) const SERVER: &str = "echo 'user root; daemon off; events {} http { access_log off; server { return 200 $remote_addr; } }' \
-    > /nginx.conf; exec nginx -c /nginx.conf";
 
 #[test]
 fn a_node_without_the_plugin_uses_the_mesh_unless_rules_forbid_it() -> Result<()> {
@@ -30,7 +26,7 @@ fn a_node_without_the_plugin_uses_the_mesh_unless_rules_forbid_it() -> Result<()
     until("the agent is ready", CONVERGE_TIMEOUT, || overlay(manager, &["network", "list"]))?;
     site.lab.network_create(NET, &["--opt", "publish"])?;
     let options = ["--endpoint-mode", "vip", "--constraint", "node.hostname==h1", "--publish", "8080:80"];
-    site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", SERVER])?;
+    site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
     site.lab.wait_tasks("web", 1)?;
     let seen = |host| client_address(&site.client, site.lab.engine(host)?.address, 8080);
     let ours = || {

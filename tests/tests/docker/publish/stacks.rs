@@ -9,14 +9,14 @@ use overlay_lab::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{datagram, mesh::SERVER};
+use super::datagram;
 use crate::{
     cli::{is_ours, wait_reported},
     egress::client_address,
     ipvs::runs_with_ipvs,
     requests::{Kind, Requests},
     scenario::{NET, plugin},
-    site::{CLIENT, Site},
+    site::{CLIENT, ECHO_CLIENT, Site},
     vips::ANSWER,
 };
 
@@ -148,7 +148,7 @@ fn the_proxy_stack_works_beside_the_routing_mesh() -> Result<()> {
     let manager = site.lab.manager()?;
     manager.docker(&["network", "create", "--driver", "overlay", "dockers"])?;
     let options = ["--endpoint-mode", "vip", "--publish", "8080:80"];
-    site.lab.service_create("meshed", "dockers", &options, &[WEB, "sh", "-c", SERVER])?;
+    site.lab.service_create("meshed", "dockers", &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
     deploy_and_check(&site, &STACKS[..1])?;
     for engine in &site.lab.engines {
         let request = || client_address(&site.client, engine.address, 8080);

@@ -1,14 +1,25 @@
-//! Updates that change the target or the network of a published port.
+//! Updates that change the target or the network of a published port, or remove its service.
 
-use std::{thread, time::Duration};
-
-use anyhow::{Result, ensure};
-use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, WEB},
-    figure, until,
+use std::{
+    io::{Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    path::PathBuf,
+    thread,
+    time::Duration,
 };
 
-use crate::{cli::is_ours, egress::client_address, scenario::NET, site::Site};
+use anyhow::{Context as _, Result, ensure};
+use overlay_lab::{
+    docker::{CONVERGE_TIMEOUT, WEB, resolve},
+    figure, inside, scaled, until,
+};
+
+use crate::{
+    cli::{is_ours, rows},
+    egress::client_address,
+    scenario::NET,
+    site::{ECHO_CLIENT, Site},
+};
 
 /// Responds with the client's address at `$PORT`.
 const SERVER: &str = "echo \"user root; daemon off; events {} http { access_log off; server { listen $PORT; \
@@ -48,6 +59,53 @@ fn a_port_follows_the_tasks_that_run() -> Result<()> {
         site.reached(8080)?;
     }
     Ok(())
+}
+
+#[test]
+fn a_removed_service_finishes_its_connections() -> Result<()> {
+    if !is_ours("publish::updates::a_removed_service_finishes_its_connections") {
+        return Ok(());
+    }
+    let site = Site::without_answer("removed")?;
+    let (lab, manager) = (&site.lab, site.lab.manager()?);
+    lab.network_create(NET, &["--opt", "publish"])?;
+    // As PID 1, it ignores SIGTERM.
+    let options = ["--endpoint-mode=vip", "--publish=8080:80", "--stop-grace-period=10m"];
+    lab.service_create("echo", NET, &options, &[WEB, "nc", "-ll", "-p", "80", "-e", "cat"])?;
+    lab.service_create("client", NET, &[], &[WEB])?;
+    let (server, client) = (lab.wait_tasks("echo", 1)?.remove(0), lab.wait_tasks("client", 1)?.remove(0));
+    let vip = until("it has a VIP", CONVERGE_TIMEOUT, || {
+        resolve(&lab.engines, &client, "echo")?.pop_first().context("no")
+    })?;
+    let external =
+        lab.engines.iter().map(|engine| (site.client.path(), SocketAddr::from((engine.address, 8080))));
+    let connect = |(netns, to): (PathBuf, SocketAddr)| {
+        until("it echoes", CONVERGE_TIMEOUT, || {
+            let stream = inside(&netns, || TcpStream::connect_timeout(&to, Duration::from_secs(1)))??;
+            echo(&stream).map(|()| stream)
+        })
+    };
+    let open = external
+        .chain([(client.netns.clone(), (vip, 80).into())])
+        .map(connect)
+        .collect::<Result<Vec<_>>>()?;
+    manager.docker(&["service", "rm", "echo"])?;
+    site.refused(8080)?;
+    open.iter().try_for_each(echo)?;
+    lab.service_create("next", NET, &options[..2], &[WEB, "sh", "-c", ECHO_CLIENT])?;
+    site.reached(8080).context("another service takes the port")?;
+    lab.engine(server.host)?.docker(&["kill", &server.id])?;
+    until("it is gone with its task", CONVERGE_TIMEOUT, || {
+        let services = rows(manager, &["service", "list"])?;
+        ensure!(services.len() == 1, "the services are {services:?}");
+        Ok(())
+    })
+}
+
+fn echo(mut stream: &TcpStream) -> Result<()> {
+    stream.set_read_timeout(Some(scaled(Duration::from_secs(2))))?;
+    stream.write_all(b"x")?;
+    Ok(stream.read_exact(&mut [0])?)
 }
 
 /// Counts the requests that fail until an update has this state.

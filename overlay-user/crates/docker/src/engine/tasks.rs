@@ -8,10 +8,14 @@ use overlay_model::cluster::{PUBLISH_LABEL, ServiceId};
 use serde::Deserialize;
 
 use self::listed::{Service, Task, bare};
-use super::{Dockerd, EngineError, specs::ServiceSpec, updates::Updates};
+use super::{
+    Dockerd, EngineError,
+    specs::ServiceSpec,
+    updates::{Addresses, Updates},
+};
 
-/// The tasks whose desired state is running: `{"desired-state":["running"]}`.
-const RUNNING_TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22running%22%5D%7D";
+/// The tasks that are to run, and those of removed services and slots: `{"desired-state":["running","remove"]}`.
+const TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22running%22%2C%22remove%22%5D%7D";
 /// The states of a service whose tasks are being replaced.
 const UPDATING: [&str; 2] = ["updating", "rollback_started"];
 /// The states of a service whose tasks have all been replaced.
@@ -48,6 +52,8 @@ pub(crate) struct Requested {
     pub(crate) mesh: Vec<MeshPort>,
     /// The service's `NETWORK.NAME` on each network where it has a VIP.
     pub(crate) ids: BTreeSet<String>,
+    /// Whether the service is removed, and keeps its ports only for the open connections of its tasks.
+    pub(crate) is_removed: bool,
 }
 
 /// A port as the swarm has allocated it.
@@ -71,10 +77,13 @@ impl Dockerd {
         for service in &services {
             all.add(service);
         }
-        if all.served.is_empty() {
+        if all.served.is_empty() && !updates.has_services() {
             return Ok(Some(all));
         }
-        let tasks: Vec<Task> = self.list("tasks", RUNNING_TASKS).await?;
+        let tasks: Vec<Task> = self.list("tasks", TASKS).await?;
+        let running = tasks.iter().filter(|task| task.is_running());
+        let with_tasks: BTreeSet<String> = running.map(|task| task.service_id.clone()).collect();
+        let tasks: Vec<Task> = tasks.into_iter().filter(|task| task.desired_state == "running").collect();
         all.is_converging = services.iter().any(|service| UPDATING.contains(&service.update_state()))
             || tasks.iter().any(Task::is_starting);
         let mut by_service = BTreeMap::<_, Vec<_>>::new();
@@ -85,6 +94,10 @@ impl Dockerd {
         all.keep_left_networks(&tasks, updates);
         for service in &services {
             all.add_backends(service, &by_service.remove(&service.id).unwrap_or_default(), updates);
+        }
+        for (id, removed) in updates.removed(|id| with_tasks.contains(id)) {
+            all.keep_removed(&removed, &tasks);
+            updates.record_service(&id, removed);
         }
         Ok(Some(all))
     }
@@ -106,26 +119,41 @@ impl Services {
         let mesh: Vec<_> =
             ports.filter(|port| port.publish_mode != "host" && port.published_port != 0).cloned().collect();
         if label.is_some() || !mesh.is_empty() {
-            self.requested.insert(name.clone(), Requested { label, mesh, ids });
+            self.requested.insert(name.clone(), Requested { label, mesh, ids, is_removed: false });
         }
     }
 
-    /// Keeps the VIPs that a published port may still lead to, unless the swarm has given their addresses to others.
+    /// Keeps a VIP that the swarm has released, unless it has given the address to another service or a task.
+    fn keep(&mut self, id: &str, served: SwarmService, tasks: &[Task]) {
+        let Some((network, _)) = id.split_once('.').filter(|_| !self.served.contains_key(id)) else { return };
+        let mut attachments = tasks.iter().flat_map(Task::attachments).filter(|it| it.network.id == network);
+        let is_taken = attachments.any(|it| it.address().as_ref() == Some(&served.vip))
+            || self.served.iter().any(|(id, other)| id.starts_with(network) && other.vip == served.vip);
+        if !is_taken {
+            self.served.insert(id.to_owned(), served);
+        }
+    }
+
+    /// Keeps the VIPs that a published port may still lead to.
     fn keep_left_networks(&mut self, tasks: &[Task], updates: &Updates) {
         for (id, last) in updates.last_served() {
-            let Some((network, name)) = id.split_once('.').filter(|_| !self.served.contains_key(id)) else {
-                continue;
-            };
-            let mut attachments =
-                tasks.iter().flat_map(Task::attachments).filter(|it| it.network.id == network);
-            let is_taken = attachments.any(|it| it.address().as_ref() == Some(&last.vip))
-                || self
-                    .served
-                    .iter()
-                    .any(|(other, served)| other.starts_with(network) && served.vip == last.vip);
-            if self.requested.get(name).is_some_and(|requested| !requested.ids.is_empty()) && !is_taken {
-                self.served.insert(id.clone(), last.clone());
+            let requested = id.split_once('.').and_then(|(_, name)| self.requested.get(name));
+            if requested.is_some_and(|requested| !requested.ids.is_empty()) {
+                self.keep(id, last.clone(), tasks);
             }
+        }
+    }
+
+    /// Keeps a service without backends, so that its stopping tasks can finish their connections.
+    fn keep_removed(&mut self, removed: &Addresses, tasks: &[Task]) {
+        self.is_converging = true;
+        for (id, vip) in &removed.vips {
+            self.keep(id, SwarmService { vip: vip.clone(), tasks: BTreeSet::new() }, tasks);
+        }
+        if let Some(requested) =
+            removed.requested.as_ref().filter(|_| !self.specs.contains_key(&removed.name))
+        {
+            self.requested.insert(removed.name.clone(), Requested { is_removed: true, ..requested.clone() });
         }
     }
 
@@ -144,13 +172,17 @@ impl Services {
         for attachment in running.iter().flat_map(|task| task.attachments()) {
             backends.entry(attachment.service(name)).or_default().extend(attachment.address());
         }
+        let mut vips = BTreeMap::new();
         for (id, tasks) in backends {
             let Some(served) = self.served.get_mut(&id) else { continue };
             served.tasks = tasks;
             if is_published {
                 updates.record_served(&id, served);
             }
+            vips.insert(id, served.vip.clone());
         }
+        let requested = self.requested.get(name).cloned();
+        updates.record_service(&service.id, Addresses { name: name.clone(), vips, requested, removed: None });
     }
 }
 

@@ -1,11 +1,28 @@
-//! Remembers what the earlier tasks of a service still have while an update replaces them, and the engine no longer lists:
-//! their target ports, and the VIPs in the networks that the service has left.
+//! Remembers what running tasks still use and the engine no longer lists: their target ports after an update, and the VIPs of a
+//! service that is removed or has left a network.
 //!
 //! Like the routing mesh, a published port leads to the earlier tasks until a new one runs, and then only to new ones.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use super::{MeshPort, SwarmService};
+use super::{MeshPort, Requested, SwarmService};
+
+/// How long a removed service is kept at most. The tasks of a node that is down are listed as running for a day.
+const MAX_STOP_TIME: Duration = Duration::from_mins(10);
+
+/// Where clients reach a service.
+#[derive(Debug)]
+pub(super) struct Addresses {
+    pub(super) name: String,
+    /// Its VIPs in the networks of its running tasks, by `NETWORK.NAME`.
+    pub(super) vips: BTreeMap<String, String>,
+    pub(super) requested: Option<Requested>,
+    /// When it was first missing from the listing.
+    pub(super) removed: Option<Instant>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
@@ -19,6 +36,8 @@ struct Listing {
     ports: BTreeMap<String, Vec<MeshPort>>,
     /// The services with published ports whose tasks run, by `NETWORK.NAME`.
     served: BTreeMap<String, SwarmService>,
+    /// The services with VIPs and running tasks, by their IDs in the swarm.
+    services: BTreeMap<String, Addresses>,
 }
 
 impl Updates {
@@ -41,6 +60,27 @@ impl Updates {
     /// The services that the last listing has recorded. One that is not recorded again thus outlasts its ports by a listing.
     pub(super) const fn last_served(&self) -> &BTreeMap<String, SwarmService> {
         &self.last.served
+    }
+
+    /// Records a service by its ID in the swarm.
+    pub(super) fn record_service(&mut self, id: &str, addresses: Addresses) {
+        self.last.services.remove(id);
+        if !addresses.vips.is_empty() {
+            self.now.services.insert(id.to_owned(), addresses);
+        }
+    }
+
+    pub(super) fn has_services(&self) -> bool {
+        !self.now.services.is_empty()
+    }
+
+    /// Takes the services of the last listing that this one has not recorded, if they still have running tasks.
+    pub(super) fn removed(&mut self, has_tasks: impl Fn(&str) -> bool) -> BTreeMap<String, Addresses> {
+        let mut removed = std::mem::take(&mut self.last.services);
+        removed.retain(|id, service| {
+            has_tasks(id) && service.removed.get_or_insert_with(Instant::now).elapsed() < MAX_STOP_TIME
+        });
+        removed
     }
 
     /// Sets the targets of a service's `ports` to those of its `running` tasks, and returns the tasks that have others.

@@ -18,8 +18,8 @@ pub(super) struct Swarm<'s> {
     pub(super) egress: Vec<(&'s str, bool)>,
     /// The names of other drivers' networks that may have a task's default route, by ID.
     pub(super) foreign: BTreeMap<&'s str, &'s str>,
-    /// The services that the cluster has.
-    pub(super) services: BTreeSet<&'s str>,
+    /// The services that the cluster has, and whether each has an IPv4 VIP.
+    pub(super) services: BTreeMap<&'s str, bool>,
     /// The VNI of the ingress network, once that is allocated.
     pub(super) mesh_vni: Option<u32>,
 }
@@ -61,13 +61,19 @@ impl<'s> Swarm<'s> {
         let is_unclear = |port: &PublishedInfo| {
             let name = service(&port.service);
             claims.unclear.contains(name)
-                && (port.mesh_vni.is_none() || !self.services.contains(port.service.as_str()))
+                && (port.mesh_vni.is_none() || !self.services.contains_key(port.service.as_str()))
         };
         let gone = existing
             .iter()
             .filter(|(at, port)| port.managed && !claims.ports.contains_key(at) && !is_unclear(port));
         // Unpublish old ports before publishing new ones.
         plan.steps.extend(gone.map(|(_, port)| Step::Unpublish(port.id.clone())));
+        // A removed service yields its ports to any other.
+        let is_live =
+            |(name, _): &(&str, PublishedCreate)| self.requested.get(*name).is_some_and(|it| !it.is_removed);
+        for all in claims.ports.values_mut().filter(|all| all.iter().any(is_live)) {
+            all.retain(is_live);
+        }
         for (at, all) in &claims.ports {
             let known = existing.get(at);
             // Docker's claim wins a conflict, and otherwise the current owner keeps the port.
@@ -103,9 +109,11 @@ impl<'s> Swarm<'s> {
             }
             return;
         };
-        if !self.services.contains(id.as_str()) {
-            plan.is_pending = true;
-            claims.unclear.insert(name);
+        if !self.services.contains_key(id.as_str()) {
+            if !requested.is_removed {
+                plan.is_pending = true;
+                claims.unclear.insert(name);
+            }
             return;
         }
         let mut ports = Vec::new();
@@ -125,6 +133,11 @@ impl<'s> Swarm<'s> {
                     Err(why) => plan.problems.push(self.refusal(name, true, &why)),
                 }
             }
+        }
+        if self.services.get(id.as_str()) == Some(&false) && ports.iter().any(|(.., vni)| vni.is_some()) {
+            let why =
+                "Docker has given it only an IPv6 VIP; create its network with the plugin as --ipam-driver";
+            plan.problems.push(self.refusal(name, true, why));
         }
         for (at, target, mesh_vni) in ports {
             claims

@@ -12,7 +12,7 @@ const SERVICES: [&str; 4] = ["n1.web", "n1.api", "n2.plain", "p.web"];
 fn labels(labels: &[(&str, &str, &[&str])]) -> BTreeMap<String, Requested> {
     let labelled = |(name, label, ids): &(&str, &str, &[&str])| {
         let ids = ids.iter().map(|id| (*id).to_owned()).collect();
-        ((*name).to_owned(), Requested { label: Some((*label).to_owned()), ids, mesh: Vec::new() })
+        ((*name).to_owned(), Requested { label: Some((*label).to_owned()), ids, ..Requested::default() })
     };
     labels.iter().map(labelled).collect()
 }
@@ -38,7 +38,7 @@ fn planned(labels: &BTreeMap<String, Requested>, existing: &[PublishedInfo]) -> 
         requested: labels,
         egress: NETWORKS.into(),
         foreign,
-        services: SERVICES.into(),
+        services: SERVICES.map(|id| (id, true)).into(),
         mesh_vni: Some(4096),
     }
     .plan(existing)
@@ -137,7 +137,11 @@ fn meshed(protocol: &str, label: Option<&str>, ids: &[&str]) -> BTreeMap<String,
         ..MeshPort::default()
     };
     let ids = ids.iter().map(|id| (*id).to_owned()).collect();
-    [("web".to_owned(), Requested { label: label.map(str::to_owned), mesh: vec![port], ids })].into()
+    [(
+        "web".to_owned(),
+        Requested { label: label.map(str::to_owned), mesh: vec![port], ids, is_removed: false },
+    )]
+    .into()
 }
 
 #[test]

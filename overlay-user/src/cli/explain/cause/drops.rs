@@ -37,6 +37,11 @@ fn of_drop(path: &Path, flow: &Flow, labels: Option<&Labels>) -> Cause {
     let general = format!("node {node} drops {}", reason.map_or(code, |reason| reason.describe()));
     let (message, remedy) = match code {
         "policy_ingress" | "policy_egress" => of_policy(flow, from, to, labels),
+        // Only a swarm's services have revisions, and they accept every port.
+        "no_backend" if path.service.as_ref().is_some_and(|service| service.rev != 0) => (
+            format!("service {} has no task that is running and healthy", path.to),
+            format!("on a manager, run: docker service ps --no-trunc {}", path.to),
+        ),
         "no_backend" if path.service.as_ref().is_some_and(|service| service.backends.is_empty()) => (
             format!("service {to} has no backend"),
             "start its containers, or correct its selector".to_owned(),

@@ -69,7 +69,6 @@ fn recover_quorum(lab: &DockerLab) -> Result<()> {
     while_stopped(lost, &format!("rm -r {STATE}"))?;
     force_new_cluster(manager)?;
     until("the lost manager is removed", CONVERGE_TIMEOUT, || {
-        manager.docker(&["node", "demote", &id])?;
         manager.docker(&["node", "rm", "--force", &id])
     })?;
     lab.join(1)

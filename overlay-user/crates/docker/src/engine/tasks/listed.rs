@@ -49,6 +49,8 @@ pub(super) struct Task {
     pub(super) id: String,
     #[serde(rename = "ServiceID", default)]
     pub(super) service_id: String,
+    #[serde(default)]
+    pub(super) desired_state: String,
     status: Status,
     #[serde(default)]
     networks_attachments: Option<Vec<Attachment>>,

@@ -122,7 +122,9 @@ impl Selector {
             Self::Stack(stack) => {
                 service.strip_prefix(stack.as_str()).is_some_and(|rest| rest.starts_with('_'))
             }
-            _ => false,
+            Self::Label(_) | Self::Endpoint(_) | Self::Network(_) | Self::Pods(_) | Self::Unidentified => {
+                false
+            }
         }
     }
 
