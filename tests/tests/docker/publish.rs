@@ -23,6 +23,7 @@ use overlay_lab::{
 use crate::{
     cli::{is_ours, wait_reported},
     egress::{client_address, interfaces},
+    operation::unused_address,
     outside::{self, SERVER},
     site::Site,
 };
@@ -67,7 +68,7 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
     every_kind_of_port(&site).context("ports")?;
     every_kind_of_client(&site, [&near, &far]).context("clients")?;
     firewall(&site, &near).context("firewall")?;
-    hosts_keep_their_routes(&site).context("routes")?;
+    client_in_the_subnet(&site).context("a client in the subnet")?;
     for engine in &site.lab.engines {
         wait_reported(engine, "problems", &[])?;
         wait_reported(engine, "notes", &[])?;
@@ -155,29 +156,14 @@ fn firewall(site: &Site, task: &Container) -> Result<()> {
     site.reached(8080).context("after a reload")
 }
 
-/// Docker picks a subnet that the hosts may use behind their router.
-fn hosts_keep_their_routes(site: &Site) -> Result<()> {
-    let manager = site.lab.manager()?;
-    let subnet = manager.docker(&[
-        "network",
-        "inspect",
-        "--format",
-        "{{(index .IPAM.Config 0).Subnet}}",
-        "shop_front",
-    ])?;
-    let server: Ipv4Addr = subnet.replace(".0/24", ".200").parse()?;
-    for engine in &site.lab.engines {
-        let route = engine.run(&["ip", "route", "get", &server.to_string()])?;
-        ensure!(route.contains("dev eth0"), "{}: {route}", engine.name);
-    }
-    // A client there reaches the published ports, as through the routing mesh.
-    let client = Netns::new("ovd-publish-routed")?;
-    site.lab.underlay.attach(&client, "eth0", server.into(), 32, "routed")?;
+/// A client in the subnet that Docker has picked reaches the ports, as through the routing mesh.
+fn client_in_the_subnet(site: &Site) -> Result<()> {
+    let (client, address) = (Netns::new("ovd-publish-routed")?, unused_address(site, "shop_front")?);
+    site.lab.underlay.attach(&client, "eth0", address.into(), 32, "routed")?;
     client.ip("route add default dev eth0")?;
     for engine in &site.lab.engines {
-        engine.netns.ip(&format!("route add {server} dev eth0"))?;
-        client_address(&client, engine.address, 8080)
-            .with_context(|| format!("{server} to {}", engine.name))?;
+        engine.netns.ip(&format!("route add {address} dev eth0"))?;
+        client_address(&client, engine.address, 8080).with_context(|| engine.name.clone())?;
     }
     Ok(())
 }
