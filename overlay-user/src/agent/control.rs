@@ -7,6 +7,7 @@ mod flows;
 mod peers;
 mod perf;
 mod policies;
+mod published;
 mod runtime;
 
 use std::{collections::BTreeMap, future::Future, path::Path, sync::Arc};
@@ -20,12 +21,8 @@ use overlay_api::{
         RouteInfo, Row, ServiceInfo, Status, Table,
     },
 };
-use overlay_common::Vni;
 use overlay_host::netns::NamespaceFds;
-use overlay_model::{
-    cluster::{NodePort, Published, Route},
-    datapath::Datapath as _,
-};
+use overlay_model::{cluster::Route, datapath::Datapath as _};
 use tokio::sync::Mutex;
 
 use self::runtime::Runtimes;
@@ -218,27 +215,7 @@ impl Control for Handle {
     }
 
     async fn published(&self) -> ApiResult<Vec<PublishedInfo>> {
-        let rejected = self.rejected().await.ports;
-        let rejected = rejected.into_iter().map(|port| (port.key, (port.value, Some(port.reason))));
-        let agent = &*self.agent.lock().await;
-        let active = agent.state.cluster().into_iter().flat_map(|cluster| {
-            let error = |at, to| agent.firewall.port_error(at, to, cluster, &agent.health);
-            cluster.published.iter().map(move |(at, to)| (*at, (to.clone(), error(*at, to))))
-        });
-        let all: BTreeMap<_, _> = rejected.chain(active).collect();
-        let restricted = agent.state.restricted_mesh_services();
-        let info = |(at, (to, why)): (NodePort, (Published, _))| PublishedInfo {
-            id: at.to_string(),
-            port: at.port,
-            protocol: at.protocol.to_string(),
-            service: to.service.to_string(),
-            target: to.port,
-            managed: to.managed,
-            mesh_vni: to.mesh_vni.map(Vni::get),
-            restricted: to.is_mesh() && restricted.contains(&to.service),
-            why,
-        };
-        Ok(all.into_iter().map(info).collect())
+        Ok(self.published_ports(..).await)
     }
 
     async fn nodes(&self) -> ApiResult<Vec<NodeInfo>> {

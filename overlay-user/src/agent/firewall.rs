@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::{
-    firewall::{self, FirewallError, FirewallPrograms, Interface, RuleChange, Rules, Standby},
+    firewall::{self, FirewallError, FirewallPrograms, Interface, RuleChange, Rules, Standby, Translation},
     netlink::sysctl,
 };
 use overlay_model::{
@@ -43,6 +43,8 @@ pub(super) struct Firewall {
     is_bypassed: bool,
     /// The rules of the last attempt to install the table. `None` before the first.
     applied: Option<Rules>,
+    /// Their DNAT rules, for lookups.
+    translations: BTreeSet<Translation>,
     /// The nftables generation at which the table was last found to match `applied`.
     verified_generation: Option<u32>,
     standby: Standby,
@@ -62,6 +64,7 @@ impl Firewall {
             metrics_port: config.metrics.listen.map(|address| address.port()),
             is_bypassed: config.node.xdp_load_balancing || config.node.tc_load_balancing,
             applied: None,
+            translations: BTreeSet::new(),
             verified_generation: None,
             standby: Standby::default(),
             programs: FirewallPrograms::default(),
@@ -159,6 +162,7 @@ impl Firewall {
         } else {
             xdp::ports(translations, state, bindings)
         };
+        self.translations = rules.translations.iter().copied().collect();
         self.applied = Some(rules);
         state.set_egress_families(families) | state.set_xdp_ports(xdp_ports)
     }
@@ -285,9 +289,8 @@ impl Firewall {
         if let Some(problem) = health.problem(ProblemCode::Firewall) {
             return Some(problem.message.clone());
         }
-        let has_rules = port.zip(self.applied.as_ref()).is_some_and(|(port, rules)| {
-            port.translations.iter().all(|one| rules.translations.contains(one))
-        });
+        let has_rules =
+            port.is_some_and(|port| port.translations.iter().all(|one| self.translations.contains(one)));
         (!has_rules).then(|| "this host has no interface in the network yet; see `overlay status`".to_owned())
     }
 }

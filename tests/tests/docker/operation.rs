@@ -53,8 +53,8 @@ const CHECKS: [(&str, Check); 6] = [
     ("long names", long_names),
     ("policy suggest", suggestion),
     ("the hosts' routes", hosts_keep_their_routes),
-    ("an unhealthy replica", unhealthy_replica),
     ("the same VNI after `stack rm`", redeploy),
+    ("an unhealthy replica", unhealthy_replica),
 ];
 
 #[test]
@@ -79,7 +79,7 @@ fn stacks_are_operated_as_with_dockers_driver() -> Result<()> {
 }
 
 fn blog() -> String {
-    APP.replace("VNI", "70").replace("GRACE", "3s")
+    APP.replace("VNI", "70").replace("GRACE", "10s")
 }
 
 pub(crate) fn task(site: &Site, service: &str, count: usize) -> Result<Container> {

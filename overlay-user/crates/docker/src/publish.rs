@@ -7,8 +7,9 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, mem::discriminant, time::Duration};
 
+use futures_util::future::join_all;
 use overlay_model::problem::ProblemCode;
 use tokio::{
     sync::watch,
@@ -28,6 +29,8 @@ pub(super) const LEADER_GRACE: Duration = Duration::from_secs(3);
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before retrying work that could not be done yet.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of concurrent requests. The agent rewrites its rules once for those that arrive together.
+const BATCH: usize = 64;
 
 /// A manager's view of the swarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +51,11 @@ pub(super) async fn run<A: AgentApi>(
     loop {
         let now = view.borrow_and_update().clone();
         let pause = match now {
-            Some(now) => match sync(engine, driver, &now, now.is_leader || is_late).await {
+            Some(now) => match sync(engine, driver, &now, now.is_leader || is_late, || {
+                view.has_changed().unwrap_or_default()
+            })
+            .await
+            {
                 Ok(Progress::Done) => RESYNC_INTERVAL,
                 Ok(Progress::LeftToLeader) => {
                     sleep(LEADER_GRACE).await;
@@ -86,6 +93,7 @@ async fn sync<A: AgentApi>(
     driver: &Driver<A>,
     view: &SwarmView,
     may_apply: bool,
+    is_outdated: impl Fn() -> bool,
 ) -> anyhow::Result<Progress> {
     let existing = driver.agent().published().await?;
     if view.requested.is_empty() && !existing.iter().any(|port| port.managed) {
@@ -119,18 +127,24 @@ async fn sync<A: AgentApi>(
     if !steps.is_empty() && !may_apply {
         return Ok(Progress::LeftToLeader);
     }
-    for step in steps {
-        let result = match &step {
-            Step::Publish(_, create) => driver.agent().publish_service(create).await,
-            Step::Unpublish(id) => driver.agent().unpublish_service(id).await,
-        };
-        match (result, &step) {
-            (Err(error @ AgentError::Unavailable(_)), _) => return Err(error.into()),
-            (Err(AgentError::Refused(why)), Step::Publish(name, create)) => {
-                problems.push(swarm.refusal(name, create.mesh_vni.is_some(), &why));
+    let run = async |step: &Step| match step {
+        Step::Publish(_, create) => driver.agent().publish_service(create).await,
+        Step::Unpublish(id) => driver.agent().unpublish_service(id).await,
+    };
+    let kinds = steps.chunk_by(|one, next| discriminant(one) == discriminant(next));
+    for (number, batch) in kinds.flat_map(|steps| steps.chunks(BATCH)).enumerate() {
+        if number > 0 && is_outdated() {
+            return Ok(Progress::Pending);
+        }
+        for (result, step) in join_all(batch.iter().map(run)).await.into_iter().zip(batch) {
+            match (result, step) {
+                (Err(error @ AgentError::Unavailable(_)), _) => return Err(error.into()),
+                (Err(AgentError::Refused(why)), Step::Publish(name, create)) => {
+                    problems.push(swarm.refusal(name, create.mesh_vni.is_some(), &why));
+                }
+                // The sync of services may have deleted this one meanwhile, and with it the port.
+                _ => is_pending = true,
             }
-            // The sync of services may have deleted this one meanwhile, and with it the port.
-            _ => is_pending = true,
         }
     }
     // A range of ports may be refused for one reason.

@@ -125,7 +125,7 @@ impl Handle {
     async fn wait_for_port(&self, create: &PublishedCreate) -> ApiResult<PublishedInfo> {
         let (at, start) = (request::node_port(create)?, Instant::now());
         loop {
-            let found = self.published().await?.into_iter().find(|info| info.id == at.to_string());
+            let found = self.published_ports(at..=at).await.pop();
             let info = found.ok_or(EditError::NotPublished(at))?;
             // Nobody waits for a port that a label requested.
             if create.managed || info.why.is_none() || start.elapsed() >= PUBLISH_TIMEOUT {

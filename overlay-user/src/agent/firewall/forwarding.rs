@@ -69,21 +69,31 @@ fn family_problem(enabled: EgressFamilies, state: &State) -> Option<Problem> {
     Some(Problem::new(ProblemCode::NotForwarding, message).with_fix(format!("sysctl {setting}")))
 }
 
-/// IPv4 also has a per-device sysctl, which a new device inherits from `conf/default`.
+/// IPv4 also has a per-device sysctl, which a new device inherits from `conf/default`, and which network managers may turn off.
 fn device_problem(rules: &Rules, forwards_v4: bool) -> Option<Problem> {
-    let setting = |interface: &Interface| format!("net/ipv4/conf/{}/forwarding", interface.device);
-    let is_off = |interface: &&Interface| {
-        fs::read_to_string(format!("/proc/sys/{}", setting(interface))).is_ok_and(|value| value.trim() == "0")
+    let setting = |device: &str| format!("net/ipv4/conf/{device}/forwarding");
+    let is_off = |device: &&str| {
+        fs::read_to_string(format!("/proc/sys/{}", setting(device))).is_ok_and(|value| value.trim() == "0")
     };
     let needs_v4 = |interface: &&Interface| {
         (interface.egress || interface.published)
             && interface.subnets.iter().any(|subnet| subnet.addr().is_ipv4())
     };
-    let interface = rules.interfaces.iter().filter(|_| forwards_v4).filter(needs_v4).find(is_off)?;
-    let message =
-        format!("this host does not forward IPv4 from {}, so that interface has no egress", interface.device);
-    Some(
-        Problem::new(ProblemCode::NotForwarding, message)
-            .with_fix(format!("sysctl {}=1", setting(interface))),
-    )
+    let mut own = rules.interfaces.iter().filter(|_| forwards_v4).filter(needs_v4).peekable();
+    own.peek()?;
+    let routes = fs::read_to_string("/proc/thread-self/net/route").unwrap_or_default();
+    let (device, effect) = match own.map(|interface| interface.device.as_str()).find(is_off) {
+        Some(device) => (device, "that interface has no egress"),
+        None => (uplink(&routes).filter(is_off)?, "egress and published ports do not work through it"),
+    };
+    let message = format!("this host does not forward IPv4 from {device}, so {effect}");
+    Some(Problem::new(ProblemCode::NotForwarding, message).with_fix(format!("sysctl {}=1", setting(device))))
+}
+
+/// The device of the preferred default route, which `/proc/net/route` lists first.
+fn uplink(routes: &str) -> Option<&str> {
+    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [device, "00000000", _gateway, _flags, _references, _uses, _metric, "00000000", ..] => Some(device),
+        _ => None,
+    })
 }

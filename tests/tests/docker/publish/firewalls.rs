@@ -47,6 +47,10 @@ fn iptables_that_drop_everything_need_no_rules_by_hand() -> Result<()> {
     for program in ["iptables-nft", "iptables-legacy"] {
         allowlist(&site, program).context(program)?;
     }
+    host.netns.sysctl("net/ipv4/conf/eth0/forwarding", "0")?;
+    wait_reported(host, "problems", &["does not forward IPv4 from eth0"])?;
+    host.netns.sysctl("net/ipv4/conf/eth0/forwarding", "1")?;
+    works(&site)?;
     no_rules_remain(&site, "iptables-nft-save; iptables-legacy-save")
 }
 

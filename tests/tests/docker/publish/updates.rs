@@ -5,7 +5,7 @@ use std::{
     net::{SocketAddr, TcpStream},
     path::PathBuf,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -100,6 +100,35 @@ fn a_removed_service_finishes_its_connections() -> Result<()> {
         ensure!(services.len() == 1, "the services are {services:?}");
         Ok(())
     })
+}
+
+#[test]
+fn a_large_range_does_not_delay_other_ports() -> Result<()> {
+    if !is_ours("publish::updates::a_large_range_does_not_delay_other_ports") {
+        return Ok(());
+    }
+    let site = Site::without_answer("range")?;
+    let (lab, start) = (&site.lab, Instant::now());
+    let count = || anyhow::Ok(rows(lab.manager()?, &["publish", "list"])?.len());
+    lab.network_create(NET, &["--opt", "publish"])?;
+    let range = ["--endpoint-mode=vip", "--replicas=0", "--publish=10000-10999:10000-10999/udp"];
+    lab.service_create("voice", NET, &range, &[WEB])?;
+    until("the range has begun", CONVERGE_TIMEOUT, || (count()? > 0).then_some(()).context("it has not"))?;
+    lab.service_create(
+        "web",
+        NET,
+        &["--endpoint-mode=vip", "--publish=20000:80"],
+        &[WEB, "sh", "-c", ECHO_CLIENT],
+    )?;
+    site.reached(20000)?;
+    figure("range", "seconds until a port beside a range of 1000 responds", start.elapsed().as_secs());
+    until("all are published", 4 * CONVERGE_TIMEOUT, || {
+        let count = count()?;
+        ensure!(count == 1001, "{count} are");
+        Ok(())
+    })?;
+    figure("range", "seconds until all are published", start.elapsed().as_secs());
+    Ok(())
 }
 
 fn echo(mut stream: &TcpStream) -> Result<()> {

@@ -4,10 +4,10 @@ mod listed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_model::cluster::{PUBLISH_LABEL, ServiceId};
+use overlay_model::cluster::PUBLISH_LABEL;
 use serde::Deserialize;
 
-use self::listed::{Service, Task, bare};
+use self::listed::{Service, Task};
 use super::{
     Dockerd, EngineError,
     specs::ServiceSpec,
@@ -107,13 +107,10 @@ impl Services {
     fn add(&mut self, service: &Service) {
         let name = &service.spec.name;
         self.specs.insert(name.clone(), ServiceSpec::from(&service.spec));
-        let mut ids = BTreeSet::new();
-        for vip in service.endpoint.vips.iter().flatten().filter(|vip| !vip.address.is_empty()) {
-            let Ok(id) = ServiceId::new(&vip.network, name) else { continue };
-            ids.insert(id.to_string());
-            self.served
-                .insert(id.to_string(), SwarmService { vip: bare(&vip.address), tasks: BTreeSet::new() });
-        }
+        let vips = service.vips();
+        let ids = vips.keys().cloned().collect();
+        self.served
+            .extend(vips.into_iter().map(|(id, vip)| (id, SwarmService { vip, tasks: BTreeSet::new() })));
         let label = service.spec.labels.as_ref().and_then(|labels| labels.get(PUBLISH_LABEL)).cloned();
         let ports = service.endpoint.ports.iter().flatten();
         let mesh: Vec<_> =
@@ -172,16 +169,14 @@ impl Services {
         for attachment in running.iter().flat_map(|task| task.attachments()) {
             backends.entry(attachment.service(name)).or_default().extend(attachment.address());
         }
-        let mut vips = BTreeMap::new();
         for (id, tasks) in backends {
             let Some(served) = self.served.get_mut(&id) else { continue };
             served.tasks = tasks;
             if is_published {
                 updates.record_served(&id, served);
             }
-            vips.insert(id, served.vip.clone());
         }
-        let requested = self.requested.get(name).cloned();
+        let (vips, requested) = (service.vips(), self.requested.get(name).cloned());
         updates.record_service(&service.id, Addresses { name: name.clone(), vips, requested, removed: None });
     }
 }

@@ -17,7 +17,7 @@ const MAX_STOP_TIME: Duration = Duration::from_mins(10);
 #[derive(Debug)]
 pub(super) struct Addresses {
     pub(super) name: String,
-    /// Its VIPs in the networks of its running tasks, by `NETWORK.NAME`.
+    /// Its VIPs by `NETWORK.NAME`.
     pub(super) vips: BTreeMap<String, String>,
     pub(super) requested: Option<Requested>,
     /// When it was first missing from the listing.
@@ -36,7 +36,7 @@ struct Listing {
     ports: BTreeMap<String, Vec<MeshPort>>,
     /// The services with published ports whose tasks run, by `NETWORK.NAME`.
     served: BTreeMap<String, SwarmService>,
-    /// The services with VIPs and running tasks, by their IDs in the swarm.
+    /// The services with VIPs, by their IDs in the swarm.
     services: BTreeMap<String, Addresses>,
 }
 

@@ -96,6 +96,11 @@ impl<'s> Swarm<'s> {
             plan.problems
                 .extend(others.map(|(other, one)| self.refusal(other, one.mesh_vni.is_some(), &why)));
         }
+        // A large range takes a while, and must not delay other services.
+        plan.steps.sort_by_key(|step| match step {
+            Step::Unpublish(_) => None,
+            Step::Publish(name, _) => Some(self.requested.get(name).map_or(0, |it| it.mesh.len())),
+        });
         plan.problems.extend(self.shadowed(&existing, &claims));
         plan
     }

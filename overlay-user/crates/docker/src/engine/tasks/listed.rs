@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use overlay_model::cluster::ServiceId;
 use serde::Deserialize;
 
 use super::MeshPort;
@@ -28,18 +29,18 @@ pub(super) struct Service {
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Endpoint {
     #[serde(rename = "VirtualIPs", default)]
-    pub(super) vips: Option<Vec<VirtualIp>>,
+    vips: Option<Vec<VirtualIp>>,
     #[serde(rename = "Ports", default)]
     pub(super) ports: Option<Vec<MeshPort>>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct VirtualIp {
+struct VirtualIp {
     #[serde(rename = "NetworkID", default)]
-    pub(super) network: String,
+    network: String,
     /// The address with its prefix length; empty on networks without a subnet.
     #[serde(rename = "Addr", default)]
-    pub(super) address: String,
+    address: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -97,6 +98,13 @@ struct Driver {
 }
 
 impl Service {
+    /// Its VIPs by `NETWORK.NAME`.
+    pub(super) fn vips(&self) -> BTreeMap<String, String> {
+        let vips = self.endpoint.vips.iter().flatten().filter(|vip| !vip.address.is_empty());
+        let id = |vip: &VirtualIp| ServiceId::new(&vip.network, &self.spec.name).ok();
+        vips.filter_map(|vip| Some((id(vip)?.to_string(), bare(&vip.address)))).collect()
+    }
+
     pub(super) fn update_state(&self) -> &str {
         self.update.as_ref().map_or("", |update| &update.state)
     }
@@ -143,6 +151,6 @@ impl Network {
 }
 
 /// Strips the prefix length from an address.
-pub(super) fn bare(address: &str) -> String {
+fn bare(address: &str) -> String {
     address.split('/').next().unwrap_or_default().to_owned()
 }
