@@ -39,6 +39,27 @@ fn check_and_status_name_the_fault_of_a_worker() -> Result<()> {
     prints(worker, "status", &["docker plugin ls"]).map(drop)
 }
 
+#[test]
+fn check_and_status_name_the_key_that_autolock_needs() -> Result<()> {
+    if !is_ours("diagnosis::check_and_status_name_the_key_that_autolock_needs") {
+        return Ok(());
+    }
+    let lab = lab("autolock", 2, false)?;
+    let (manager, worker) = (lab.manager()?, lab.engine(1)?);
+    manager.docker(&["swarm", "init", "--autolock", "--advertise-addr", &manager.address.to_string()])?;
+    lab.join(1)?;
+    prints(manager, "check", &["node h2", "FAILED", "autolock", "KEY=TOKEN"])?;
+    for command in ["status", "check"] {
+        let printed = prints(worker, command, &["autolock", "KEY="])?;
+        ensure!(!printed.contains("`overlay agent`") && !printed.contains("4789"), "{printed}");
+    }
+    let key = format!("KEY={}", manager.run(&[&binary()?, "cluster", "token"])?);
+    worker.docker(&["plugin", "disable", "--force", &lab.driver])?;
+    worker.docker(&["plugin", "set", &lab.driver, &key])?;
+    worker.docker(&["plugin", "enable", &lab.driver])?;
+    prints(manager, "check", &["path to h2", "exit code 0"]).map(drop)
+}
+
 fn prints(engine: &Engine, command: &str, words: &[&str]) -> Result<String> {
     until(&format!("`{command}` on {} prints {words:?}", engine.name), 2 * CONVERGE_TIMEOUT, || {
         let printed =
