@@ -12,7 +12,7 @@ use overlay_api::{
     client::{Client, segment},
     socket_path,
 };
-use overlay_model::paths::Paths;
+use overlay_model::{config::GOSSIP_PORT, paths::Paths};
 use overlay_util::dir_lock;
 use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
@@ -174,6 +174,8 @@ impl Node<'_> {
         };
         while self.is_member && !responds().await {
             if start.elapsed() > START_TIMEOUT {
+                // Without the key from a manager, it never does.
+                ports::check_tcp(&self.engine.get("/info").await?["Swarm"], GOSSIP_PORT).await?;
                 bail!(
                     "the agent does not start: {}",
                     self.last_warning().unwrap_or_else(|| "see Docker's log".to_owned())

@@ -25,11 +25,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Fails with the ports to open. `swarm` is that part of the engine's `/info`.
 pub(super) async fn check(agent: &Client, swarm: &Value) -> Result<()> {
-    let others = items(&swarm["RemoteManagers"]).filter(|manager| manager["NodeID"] != swarm["NodeID"]);
-    let managers = others.filter_map(|manager| text(&manager["Addr"]).parse::<SocketAddr>().ok());
     // A plugin of another version may have been kept, and be disabled.
     let Ok(status) = agent.get::<Status>("/v1/status").await else { return Ok(()) };
     let port = gossip_port(&status);
+    let with_agent = check_tcp(swarm, port).await?;
+    let start = Instant::now();
+    loop {
+        let result = check_agents(agent, &with_agent, port).await;
+        if result.is_ok() || start.elapsed() > JOIN_TIMEOUT {
+            return result;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The part of `check` that needs no agent, for this gossip port. Returns the managers that run one.
+pub(super) async fn check_tcp(swarm: &Value, port: u16) -> Result<Vec<IpAddr>> {
+    let others = items(&swarm["RemoteManagers"]).filter(|manager| manager["NodeID"] != swarm["NodeID"]);
+    let managers = others.filter_map(|manager| text(&manager["Addr"]).parse::<SocketAddr>().ok());
     let test = async |manager: SocketAddr| {
         let of = |port| Port::of((manager.ip(), port).into());
         (manager.ip(), tokio::join!(Port::of(manager), of(port), of(KEY_PORT)))
@@ -42,16 +55,7 @@ pub(super) async fn check(agent: &Client, swarm: &Value) -> Result<()> {
         let closed = list(closed.iter().filter(|(state, _)| **state == Port::Filtered).map(|(_, name)| name));
         ensure!(closed.is_empty(), "the manager {ip} is not reachable; open {closed} between the nodes");
     }
-    let with_agent: Vec<IpAddr> =
-        results.iter().filter(|(_, (.., key))| *key == Port::Open).map(|(ip, _)| *ip).collect();
-    let start = Instant::now();
-    loop {
-        let result = check_agents(agent, &with_agent, port).await;
-        if result.is_ok() || start.elapsed() > JOIN_TIMEOUT {
-            return result;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+    Ok(results.iter().filter(|(_, (.., key))| *key == Port::Open).map(|(ip, _)| *ip).collect())
 }
 
 /// Checks gossip and VXLAN to the managers that run an agent.
