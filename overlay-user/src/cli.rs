@@ -255,6 +255,21 @@ mod tests {
     }
 
     #[test]
+    fn dockers_verbs_are_aliases() {
+        fn check(command: &clap::Command) {
+            let aliases = [("list", "ls"), ("show", "inspect"), ("delete", "rm"), ("remove", "rm")];
+            for (name, alias) in
+                aliases.into_iter().filter(|(name, _)| command.find_subcommand(name).is_some())
+            {
+                let found = command.find_subcommand(alias).map(clap::Command::get_name);
+                assert_eq!(found, Some(name), "{}", command.get_name());
+            }
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
+    }
+
+    #[test]
     fn released_command_lines_parse() {
         for line in [
             "agent --config /tmp/o.toml",

@@ -188,7 +188,7 @@ pub(super) enum Cluster {
 #[derive(Debug, Subcommand)]
 pub(super) enum Ipam {
     /// Show subnets, leased blocks and address usage
-    #[command(after_help = "Example: overlay ipam show blue -o json")]
+    #[command(visible_alias = "inspect", after_help = "Example: overlay ipam show blue -o json")]
     Show {
         /// Show only this network
         network: Option<String>,
@@ -229,7 +229,7 @@ pub(super) struct ClusterInit {
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterKey {
     /// List this node's gossip keys
-    #[command(after_help = "Example: overlay cluster key list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay cluster key list -o json")]
     List(Output),
     /// Install a gossip key, or generate one and print it for the other nodes
     #[command(after_help = "Example: overlay cluster key install")]
@@ -258,13 +258,13 @@ pub(super) enum Endpoint {
     )]
     Add(EndpointAdd),
     /// List endpoints on all nodes
-    #[command(after_help = "Example: overlay endpoint list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay endpoint list -o json")]
     List(Output),
     /// Show details of an endpoint
-    #[command(after_help = "Example: overlay endpoint show blue.02420a010001")]
+    #[command(visible_alias = "inspect", after_help = "Example: overlay endpoint show blue.02420a010001")]
     Show(Named),
     /// Detach a container and remove its interface
-    #[command(after_help = "Example: overlay endpoint delete blue.02420a010001")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay endpoint delete blue.02420a010001")]
     Delete(Named),
 }
 
@@ -273,7 +273,7 @@ pub(super) struct EndpointAdd {
     /// Network to attach to
     #[arg(long, value_name = "NAME")]
     pub(super) network: String,
-    /// Network namespace of the container, such as /run/netns/c1 or /proc/PID/ns/net
+    /// Network namespace of the container, such as /run/netns/c1 or /proc/PID/ns/net, or a name of `ip netns`
     #[arg(long, value_name = "PATH", required_unless_present = "host")]
     pub(super) netns: Option<PathBuf>,
     /// Attach the host itself instead of a container
@@ -307,7 +307,7 @@ pub(super) struct EndpointAdd {
 #[derive(Debug, Subcommand)]
 pub(super) enum Node {
     /// List nodes
-    #[command(after_help = "Example: overlay node list")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay node list")]
     List(Output),
     /// Remove a dead node permanently and release its endpoints' addresses immediately
     #[command(after_help = "Example: overlay node forget h3")]

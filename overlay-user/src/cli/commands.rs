@@ -6,8 +6,8 @@ use super::{
         self, Cluster, ClusterKey, Command, Drops, Dump, Endpoint, EndpointAdd, Ipam, Named, Node, Output,
         Prefix,
     },
-    capture, check, connections, explain, flows, key, kubernetes, network, output, perf, policy, publish,
-    resource, route, service, status, ui,
+    capture, check, connections, container, explain, flows, key, kubernetes, network, output, perf, policy,
+    publish, resource, route, service, status, ui,
 };
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
@@ -178,7 +178,7 @@ async fn endpoint_add(client: &Client, args: &EndpointAdd) -> anyhow::Result<Str
         no_default_route: args.no_default_route,
         ..types::EndpointAdd::default()
     };
-    let created: LabelledEndpoint = match &args.netns {
+    let created: LabelledEndpoint = match &args.netns.as_deref().map(container::netns_path) {
         Some(netns) => {
             // Open the namespace here: the caller has access to it, the agent may not.
             let namespace = netns::open(netns)?;

@@ -22,6 +22,13 @@ use overlay_util::words::{list, quoted, suggestion};
 /// The directories in which runtimes mount network namespaces.
 const NETNS_DIRS: [&str; 2] = ["/run/netns", "/run/docker/netns"];
 
+/// The file of a network namespace, given by its path or by a name of `ip netns`. A file in the working directory wins.
+pub(super) fn netns_path(given: &Path) -> PathBuf {
+    let named = Path::new(NETNS_DIRS[0]).join(given);
+    let is_name = given.parent() == Some(Path::new("")) && !given.is_file();
+    if is_name && named.exists() { named } else { given.to_owned() }
+}
+
 /// The name of an endpoint, or else its ID.
 pub(super) fn name(endpoint: &EndpointInfo) -> &str {
     endpoint.name.as_ref().unwrap_or(&endpoint.id)

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The rows that the others are compared with; the first that a table has counts.
-const BASELINES: [&str; 3] = ["hosts", "kube-proxy", "ours"];
+const BASELINES: [&str; 4] = ["hosts", "kube-proxy", "ours", MESH];
 /// The heading of labels that are values of `--modes`.
 pub(crate) const PATH: &str = "path";
 /// The table of the cost of policies.
 pub(crate) const POLICY: &str = "policy";
+/// The mode of Docker's routing mesh, and the table that compares with it.
+pub(crate) const MESH: &str = "mesh";
 /// The mode and the table of translation.
 pub(crate) const TRANSLATED: &str = "translated";
 

@@ -7,7 +7,7 @@ use super::{Named, Output};
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Key {
     /// Print this node's public key, for the `key` field of its [[node]] in a cluster file
-    #[command(after_help = "Example: overlay key show")]
+    #[command(visible_alias = "inspect", after_help = "Example: overlay key show")]
     Show(Output),
     /// List each node's public key and latest handshake
     #[command(after_help = "Example: overlay key status")]

@@ -16,13 +16,13 @@ pub(in crate::cli) enum Network {
     #[command(after_help = "Example: overlay network update blue --mtu 1400 --host --egress=false")]
     Update(NetworkUpdate),
     /// List networks
-    #[command(after_help = "Example: overlay network list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay network list -o json")]
     List(Output),
     /// Show details of a network
-    #[command(after_help = "Example: overlay network show blue")]
+    #[command(visible_alias = "inspect", after_help = "Example: overlay network show blue")]
     Show(Named),
     /// Delete a network
-    #[command(after_help = "Example: overlay network delete blue")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay network delete blue")]
     Delete(Named),
 }
 

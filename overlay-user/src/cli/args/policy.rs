@@ -20,13 +20,13 @@ pub(in crate::cli) enum Policy {
     #[command(after_help = ADD_HELP)]
     Add(Box<PolicyAdd>),
     /// List network policies
-    #[command(after_help = "Example: overlay policy list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay policy list -o json")]
     List(Output),
     /// Show a policy, and what each rule has denied on this node
-    #[command(after_help = "Example: overlay policy show db")]
+    #[command(visible_alias = "inspect", after_help = "Example: overlay policy show db")]
     Show(Named),
     /// Delete a policy
-    #[command(after_help = "Example: overlay policy delete db")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay policy delete db")]
     Delete(Named),
     /// Print the policies that allow the recorded connections and no others
     #[command(

@@ -13,10 +13,10 @@ pub(in crate::cli) enum Publish {
     )]
     Add(PublishAdd),
     /// List published ports
-    #[command(after_help = "Example: overlay publish list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay publish list -o json")]
     List(Output),
     /// Unpublish a port
-    #[command(after_help = "Example: overlay publish delete 8080")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay publish delete 8080")]
     Delete {
         /// Published port; the protocol defaults to tcp
         #[arg(value_name = "PORT[/PROTO]")]

@@ -10,10 +10,10 @@ pub(in crate::cli) enum Route {
     #[command(after_help = "Example: overlay route add blue red")]
     Add(Pair),
     /// List routes between networks
-    #[command(after_help = "Example: overlay route list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay route list -o json")]
     List(Output),
     /// Remove the route between two networks
-    #[command(after_help = "Example: overlay route delete blue red")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay route delete blue red")]
     Delete(Pair),
 }
 

@@ -20,13 +20,13 @@ pub(in crate::cli) enum Service {
     )]
     Update(ServiceUpdate),
     /// List services
-    #[command(after_help = "Example: overlay service list -o json")]
+    #[command(visible_alias = "ls", after_help = "Example: overlay service list -o json")]
     List(Output),
     /// Show a service and its backends
-    #[command(after_help = "Example: overlay service show web")]
+    #[command(visible_alias = "inspect", after_help = "Example: overlay service show web")]
     Show(Named),
     /// Delete a service and its published ports, keeping its endpoints
-    #[command(after_help = "Example: overlay service delete blue.web")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay service delete blue.web")]
     Delete(Named),
 }
 

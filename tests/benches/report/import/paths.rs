@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use crate::data::{Data, PATH, POLICY, Row, TRANSLATED, Table};
+use crate::data::{Data, MESH, PATH, POLICY, Row, TRANSLATED, Table};
 
 /// The columns of a table: JSON key and heading.
 type Figures = [(&'static str, &'static str)];
@@ -35,7 +35,7 @@ const TIMED: [(&str, &str); 4] = [
 ];
 
 /// Replaces the tables that a result file has: `timed`, or for each kernel `count-SERIES`, `NIC-SERIES` and
-/// `forwarding-SERIES`. A count over veth with the mode `policy` replaces that table instead, and one over virtio
+/// `forwarding-SERIES`. A count over veth with the mode `policy` or `mesh` replaces that table instead, and one over virtio
 /// with `translated` the tables `translated` and `tc-balancing`.
 pub(super) fn import(data: &mut Data, text: &str, commit: &str) -> Result<()> {
     let results: BTreeMap<String, Value> = serde_json::from_str(text)?;
@@ -49,6 +49,7 @@ pub(super) fn import(data: &mut Data, text: &str, commit: &str) -> Result<()> {
     for (series, counts) in &results {
         let tables: Vec<(String, &Figures)> = match counts["nic"].as_str().context("the NIC is missing")? {
             "veth" if counts["instructions"][POLICY].is_object() => vec![(POLICY.to_owned(), &WITH_POLICY)],
+            "veth" if counts["instructions"][MESH].is_object() => vec![(MESH.to_owned(), &OVER_VETH)],
             "veth" => vec![(format!("count-{series}"), &OVER_VETH)],
             "virtio" if counts["instructions"][TRANSLATED].is_object() => {
                 vec![(TRANSLATED.to_owned(), &OVER_NICS), ("tc-balancing".to_owned(), &ON_ONE_NODE[..1])]
