@@ -80,7 +80,7 @@ fn gateway_replies_on_every_host_and_is_the_default_route() {
     let (host, id) = (&lab.hosts[0], "blue.02420a010001");
     run(host.overlay().args(["endpoint", "delete", id])).expect("deleted");
     let add = ["endpoint", "add", "--network", BLUE, "--name", "b1", "--no-default-route", "--netns"];
-    run(host.overlay().args(add).arg(netns.path())).expect("added");
+    run(host.overlay().args(add).arg(netns.name())).expect("added");
     assert_eq!(netns.ip("route show default").expect("routes"), "");
 }
 

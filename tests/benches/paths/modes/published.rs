@@ -5,6 +5,7 @@ use std::{
     net::{Ipv4Addr, TcpListener, TcpStream},
     path::PathBuf,
     rc::Rc,
+    thread,
     time::Duration,
 };
 
@@ -26,6 +27,8 @@ const NODE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 /// The server binds ephemeral ports, two per protocol and workload. The task has only this many, and all are published.
 const PORTS: u16 = 8;
+/// How long the plugin and the engines stay busy after a task has started. Their work would be counted too.
+const SETTLE_TIME: Duration = Duration::from_secs(30);
 
 /// What distinguishes the two modes.
 #[derive(Clone, Copy)]
@@ -93,6 +96,7 @@ impl Published {
             Ok(client
                 .enter(|| TcpStream::connect_timeout(&(NODE, last).into(), Duration::from_secs(1)))??)
         })?;
+        thread::sleep(SETTLE_TIME);
         Ok(Self { variant, client, task, engines })
     }
 }
