@@ -245,7 +245,7 @@ pub(super) enum ClusterKey {
     #[command(mut_arg("name", |arg| arg.value_name("ID")))]
     Use(Named),
     /// Remove a gossip key; fails while a node still uses it
-    #[command(after_help = "Example: overlay cluster key remove 1a2b3c4d")]
+    #[command(visible_alias = "rm", after_help = "Example: overlay cluster key remove 1a2b3c4d")]
     #[command(mut_arg("name", |arg| arg.value_name("ID")))]
     Remove(Named),
 }
