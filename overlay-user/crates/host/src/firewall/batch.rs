@@ -38,6 +38,9 @@ const OWNER: u32 = 2;
 /// The attributes with a chain's table and policy.
 pub(super) const CHAIN_TABLE: u16 = 1;
 const CHAIN_POLICY: u16 = 5;
+/// The attributes with a rule's expressions and user data (`enum nft_rule_attributes`).
+pub(super) const EXPRESSIONS: u16 = 4;
+pub(super) const USERDATA: u16 = 7;
 /// The attribute with the ruleset generation (`NFTA_GEN_ID`).
 const GENERATION: u16 = 1;
 /// The digest length in bytes, enough to detect a change.

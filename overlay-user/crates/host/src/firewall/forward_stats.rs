@@ -7,7 +7,7 @@ use netlink_packet_core::NlasIterator;
 use super::{
     FirewallError, Interface, OWN_DEVICES, Rules,
     attributes::Attributes,
-    batch::{self, ChainId},
+    batch::{self, ChainId, EXPRESSIONS, USERDATA},
     chains::{FORWARD, POSTROUTING},
     none_if_missing,
     rule::{End, Rule},
@@ -18,9 +18,6 @@ const ATTEMPTED: &str = "out, first packets";
 pub(super) const FORWARDED: &str = "out";
 pub(super) const PUBLISHED_ATTEMPTED: &str = "published, first packets";
 pub(super) const PUBLISHED_FORWARDED: &str = "published, forwarded";
-/// Attributes of a rule (`enum nft_rule_attributes`).
-const EXPRESSIONS: u16 = 4;
-const USERDATA: u16 = 7;
 /// Attributes of an expression (`enum nft_expr_attributes`), and the packet count in a counter's data.
 const NAME: u16 = 1;
 const DATA: u16 = 2;

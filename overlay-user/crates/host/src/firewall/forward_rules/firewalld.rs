@@ -3,12 +3,10 @@
 use std::{collections::BTreeSet, io};
 
 use super::programs::run;
-use crate::firewall::batch;
+use crate::firewall::batch::{self, EXPRESSIONS};
 
 /// firewalld's table.
 const TABLE: &str = "firewalld";
-/// The attribute with a rule's expressions.
-const EXPRESSIONS: u16 = 4;
 
 /// Binds the devices that are in no zone, and unbinds the `previous` ones that are gone.
 pub(super) fn sync(devices: &BTreeSet<String>, previous: &BTreeSet<String>) -> io::Result<()> {

@@ -12,15 +12,13 @@ use super::{DOCKER, DOCKER_USER, Forward, ForwardRules, Kind, Own, Placement};
 use crate::firewall::{
     FirewallError,
     attributes::Attributes,
-    batch::{self, ChainId},
+    batch::{self, ChainId, EXPRESSIONS, USERDATA},
     canonical, none_if_missing,
     rule::Rule,
 };
 
-/// Attributes of a rule (`enum nft_rule_attributes`).
+/// The attribute with a rule's handle.
 const HANDLE: u16 = 3;
-const EXPRESSIONS: u16 = 4;
-const USERDATA: u16 = 7;
 /// Attributes of an expression (`enum nft_expr_attributes`). The data of a match or target also begins with a name.
 const NAME: u16 = 1;
 const DATA: u16 = 2;
