@@ -1,6 +1,10 @@
 //! Checks the host's IP forwarding sysctls, which egress and published ports depend on.
 
-use std::{fs, net::IpAddr};
+use std::{
+    fs::{self, File},
+    io::{BufRead as _, BufReader},
+    net::IpAddr,
+};
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::firewall::{Interface, Rules};
@@ -81,19 +85,26 @@ fn device_problem(rules: &Rules, forwards_v4: bool) -> Option<Problem> {
     };
     let mut own = rules.interfaces.iter().filter(|_| forwards_v4).filter(needs_v4).peekable();
     own.peek()?;
-    let routes = fs::read_to_string("/proc/thread-self/net/route").unwrap_or_default();
+    let uplink = uplink();
     let (device, effect) = match own.map(|interface| interface.device.as_str()).find(is_off) {
         Some(device) => (device, "that interface has no egress"),
-        None => (uplink(&routes).filter(is_off)?, "egress and published ports do not work through it"),
+        None => (uplink.as_deref().filter(is_off)?, "egress and published ports do not work through it"),
     };
     let message = format!("this host does not forward IPv4 from {device}, so {effect}");
     Some(Problem::new(ProblemCode::NotForwarding, message).with_fix(format!("sysctl {}=1", setting(device))))
 }
 
-/// The device of the preferred default route, which `/proc/net/route` lists first.
-fn uplink(routes: &str) -> Option<&str> {
-    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [device, "00000000", _gateway, _flags, _references, _uses, _metric, "00000000", ..] => Some(device),
-        _ => None,
-    })
+/// The device of the preferred default route. `/proc/net/route` lists the routes to 0.0.0.0 first, and may be huge.
+fn uplink() -> Option<String> {
+    let routes = BufReader::new(File::open("/proc/thread-self/net/route").ok()?);
+    for line in routes.lines().skip(1) {
+        match line.ok()?.split_whitespace().collect::<Vec<_>>()[..] {
+            [device, "00000000", _gateway, _flags, _references, _uses, _metric, "00000000", ..] => {
+                return Some(device.to_owned());
+            }
+            [_, "00000000", ..] => {}
+            _ => break,
+        }
+    }
+    None
 }
