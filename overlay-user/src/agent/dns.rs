@@ -18,6 +18,7 @@ use overlay_dns::{Attached, LOG_FILE, Program, ZONE_FILE, Zone};
 use overlay_host::{netlink::Host, tap};
 use overlay_model::{
     config::DnsSection,
+    paths::RUN_DIR,
     problem::{Problem, ProblemCode},
     tables::{
         Ifindex,
@@ -36,9 +37,10 @@ use super::endpoints::Bindings;
 
 /// How long systemd has to start the server's unit, which outlives the agent's. After that, the agent starts the server.
 const UNIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The unit that starts the server's, and where the packages and the manual install it.
-const PATH_UNIT: &str = "overlay-dns.path";
-const UNIT_DIRS: [&str; 3] = ["/etc/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
+/// The server's units, and where systemd looks for them, in its order.
+const UNITS: [&str; 2] = ["overlay-dns.path", "overlay-dns.service"];
+const UNIT_DIRS: [&str; 4] =
+    ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
 /// How long a server may take to attach to its device before that is a problem.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -126,7 +128,7 @@ impl Dns {
         let is_running = self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)));
         let Some(absent) = self.absent_since.map(|since| since.elapsed()) else { return Ok(()) };
         let problem = (absent >= START_TIMEOUT).then(|| self.absence());
-        if !is_running && absent >= unit_timeout() {
+        if !is_running && absent >= unit_timeout(&self.run_dir) {
             self.child = Some(self.spawn().map_err(|error| failed("start", error))?);
         }
         problem.map_or(Ok(()), Err)
@@ -173,7 +175,36 @@ impl Dns {
 }
 
 /// How long to leave the server's start to systemd.
-fn unit_timeout() -> Duration {
-    let has_unit = || UNIT_DIRS.iter().any(|dir| Path::new(dir).join(PATH_UNIT).is_file());
-    if env::var_os("INVOCATION_ID").is_some() && has_unit() { UNIT_TIMEOUT } else { Duration::ZERO }
+fn unit_timeout(run_dir: &Path) -> Duration {
+    // The units serve the default directory only.
+    let is_watched = env::var_os("INVOCATION_ID").is_some() && run_dir == Path::new(RUN_DIR);
+    if is_watched && has_units(&UNIT_DIRS.map(Path::new)) { UNIT_TIMEOUT } else { Duration::ZERO }
+}
+
+/// Whether the units are installed, and not masked by a link to `/dev/null`.
+fn has_units(dirs: &[&Path]) -> bool {
+    let first = |unit| dirs.iter().map(|dir| dir.join(unit)).find(|path| path.exists());
+    UNITS.into_iter().all(|unit| first(unit).is_some_and(|path| path.is_file()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_masked_unit_counts_as_missing() -> io::Result<()> {
+        let (etc, lib) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let dirs = [etc.path(), lib.path()];
+        assert!(!has_units(&dirs));
+        UNITS.iter().try_for_each(|unit| fs::write(lib.path().join(unit), "[Unit]"))?;
+        for unit in UNITS {
+            assert!(has_units(&dirs));
+            symlink("/dev/null", etc.path().join(unit))?;
+            assert!(!has_units(&dirs), "{unit}");
+            fs::remove_file(etc.path().join(unit))?;
+        }
+        Ok(())
+    }
 }
