@@ -32,10 +32,7 @@ pub(in crate::agent) fn conflict_problem(conflicts: &[Conflict]) -> Option<Probl
     let first = conflicts.first()?;
     let subjects: BTreeSet<&str> = conflicts.iter().map(|conflict| conflict.subject.as_str()).collect();
     // The host's interface in a network may have any name.
-    let renamed = subjects
-        .iter()
-        .copied()
-        .filter(|name| !name.starts_with("ov") && !name.starts_with("oc") && device_index(name).is_some());
+    let renamed = subjects.iter().copied().filter(|name| !has_pattern(name) && device_index(name).is_some());
     let patterns: Vec<&str> = PATTERNS.into_iter().chain(renamed).collect();
     let has_link_local = conflicts.iter().any(|conflict| conflict.change.starts_with("address 169.254."));
     let manager = conflicts
@@ -64,6 +61,13 @@ pub(in crate::agent) fn conflict_problem(conflicts: &[Conflict]) -> Option<Probl
         ),
     };
     Some(Problem::new(ProblemCode::DeviceConflict, message).with_fix(fix))
+}
+
+fn has_pattern(name: &str) -> bool {
+    PATTERNS.iter().any(|pattern| {
+        name.starts_with(pattern.trim_end_matches(['*', '?']))
+            && (pattern.ends_with('*') || name.len() == pattern.len())
+    })
 }
 
 /// Whether systemd-networkd or `NetworkManager` manages the device of a conflict now.
@@ -120,6 +124,12 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn a_name_that_only_begins_like_ours_needs_its_own_pattern() {
+        assert!(["ov-blue", "ov0123456789a", "overlay-dns", "overlay-wg0"].into_iter().all(has_pattern));
+        assert!(!["ovl0", "ocean", "overlay0", "overlay-dns2"].into_iter().any(has_pattern));
+    }
 
     const NETWORKD: &str = include_str!("../../../../deploy/00-overlay.network");
     const NETWORK_MANAGER: &str = include_str!("../../../../deploy/overlay-unmanaged.conf");
