@@ -74,7 +74,7 @@ struct Seen<'a> {
     is_reply: bool,
     /// The counters at the start of the trace, and now.
     counters: [&'a Counters; 2],
-    legacy: &'a LegacyRules,
+    legacy: [&'a LegacyRules; 2],
     /// A rule that has dropped neighbour discovery meanwhile.
     stops_discovery: Option<&'a RuleId>,
     drops: &'a [(Headers, KernelDropped)],
@@ -142,7 +142,7 @@ impl Inspector {
     pub(super) fn packets(&mut self, drops: &[KernelDropped]) -> Vec<TracedPacket> {
         self.add_drops(drops);
         let (now, mut ports, mut flows) = (Counters::read(), BTreeSet::new(), BTreeSet::new());
-        let mut packets = Vec::new();
+        let (legacy, mut packets) = (LegacyRules::read(), Vec::new());
         let is_error = |journey: &&Journey| {
             self.selector.protocol == protocol::TCP && journey.first.protocol != protocol::TCP
         };
@@ -175,7 +175,7 @@ impl Inspector {
                         journey,
                         is_reply,
                         counters: [&self.counters, &now],
-                        legacy: &self.legacy,
+                        legacy: [&self.legacy, &legacy],
                         stops_discovery,
                         drops: &self.drops,
                     }

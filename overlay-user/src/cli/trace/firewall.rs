@@ -172,7 +172,7 @@ impl Seen<'_> {
 
     /// The rules of iptables-legacy at a hook that this packet, or another one, has matched.
     fn legacy_rules(&self, at: Checkpoint) -> impl Iterator<Item = (RuleId, RuleInfo)> {
-        let rules = self.legacy.matched(self.journey.first.source.is_ipv4(), at.hook());
+        let rules = self.legacy[0].matched(self.legacy[1], self.journey.first.source.is_ipv4(), at.hook());
         rules.into_iter().filter_map(|rule| rule.read().map(|info| (rule, info)))
     }
 

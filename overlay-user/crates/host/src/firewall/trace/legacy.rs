@@ -32,13 +32,9 @@ impl LegacyRules {
         Self(families.into_iter().filter_map(read).flatten().collect())
     }
 
-    /// The rules at a hook, as in `input`, that any packet has matched since these were read.
-    pub fn matched(&self, is_ipv4: bool, hook: &str) -> Vec<RuleId> {
-        if self.0.is_empty() { Vec::new() } else { self.grown(Self::read(), is_ipv4, hook) }
-    }
-
-    fn grown(&self, now: Self, is_ipv4: bool, hook: &str) -> Vec<RuleId> {
-        let grown = now.0.into_iter().zip(&self.0).filter(|(new, old)| {
+    /// The rules at a hook, as in `input`, that any packet has matched between these counts and those of `now`.
+    pub fn matched(&self, now: &Self, is_ipv4: bool, hook: &str) -> Vec<RuleId> {
+        let grown = now.0.iter().zip(&self.0).filter(|(new, old)| {
             new.rule == old.rule && new.packets > old.packets && (new.rule.family() == "ip") == is_ipv4
         });
         let (mut others, mut found): (Vec<_>, Vec<_>) =
@@ -46,12 +42,12 @@ impl LegacyRules {
         let mut next = 0;
         while let Some(jump) = found.get(next) {
             let is_target =
-                |other: &mut Counted| other.rule.table == jump.rule.table && other.rule.chain == jump.target;
+                |other: &mut &Counted| other.rule.table == jump.rule.table && other.rule.chain == jump.target;
             let reached: Vec<_> = others.extract_if(.., is_target).collect();
             found.extend(reached);
             next += 1;
         }
-        found.into_iter().map(|counted| counted.rule).collect()
+        found.into_iter().map(|counted| counted.rule.clone()).collect()
     }
 }
 
@@ -98,7 +94,7 @@ mod tests {
         };
         let matched = |is_ipv4, hook| -> Vec<_> {
             let describe = |rule: RuleId| rule.read().map(|info| (rule.chain, info.number, info.effect));
-            at(1).grown(at(2), is_ipv4, hook).into_iter().filter_map(describe).collect()
+            at(1).matched(&at(2), is_ipv4, hook).into_iter().filter_map(describe).collect()
         };
         let of_input = [("INPUT".to_owned(), 1, None), ("wall".to_owned(), 2, Some(Effect::Rejects))];
         assert_eq!(matched(true, "input"), of_input);
