@@ -6,7 +6,10 @@ use std::{
 };
 
 use overlay_bpf::{SnoopReader, SnoopedFrame};
-use overlay_common::{MacAddr, Vni};
+use overlay_common::{
+    MacAddr, Vni,
+    map::{SNOOP_RING_BYTES, SnoopHeader},
+};
 use overlay_model::{
     cluster::Vteps,
     datapath::{Datapath, ToVtep},
@@ -31,6 +34,8 @@ const PAUSE_FACTOR: u32 = 9;
 /// The minimum pause, so that a flood is handled in large batches.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// A ring buffer that was full yields more bytes than this before it is empty again.
+const LARGE_BACKLOG: usize = SNOOP_RING_BYTES as usize / 2;
 
 /// Work for [`Multicast`].
 pub(super) enum Input {
@@ -77,6 +82,8 @@ pub(super) async fn run<F: Future<Output = Duration>>(reader: SnoopReader, handl
 /// Tracks the members of multicast groups.
 pub(super) struct Multicast {
     machine: Machine,
+    /// The bytes received since the ring buffer was last empty.
+    backlog: usize,
 }
 
 impl Multicast {
@@ -86,7 +93,7 @@ impl Multicast {
             IpAddr::V4(vtep) => vtep.to_ipv6_mapped(),
             IpAddr::V6(vtep) => vtep,
         });
-        Self { machine: Machine::new(mac) }
+        Self { machine: Machine::new(mac), backlog: 0 }
     }
 
     /// Adopts the installed listeners. Must run before the first sync, which would remove them.
@@ -115,7 +122,10 @@ impl Multicast {
         // A container may join a group as soon as it has its port.
         let mut changed = self.machine.set_members(&state.multicast_members());
         match input {
-            Input::Messages(messages) => changed |= self.receive(now, messages, state),
+            Input::Messages(messages) => {
+                self.track_backlog(messages);
+                changed |= self.receive(now, messages, state);
+            }
             Input::Tick => changed |= self.machine.tick(now),
         }
         if changed {
@@ -135,6 +145,18 @@ impl Multicast {
             health.set(ProblemCode::MulticastGroups, self.machine.over_limit().next().map(message));
         }
         now.elapsed()
+    }
+
+    /// Queries the members again if the ring buffer may have overflowed.
+    fn track_backlog(&mut self, batch: &[SnoopedFrame]) {
+        let bytes = batch.iter().map(|message| size_of::<SnoopHeader>() + message.frame.len());
+        self.backlog += bytes.sum::<usize>();
+        if self.backlog > LARGE_BACKLOG {
+            self.machine.query_again();
+        }
+        if self.backlog > LARGE_BACKLOG || batch.len() < MAX_BATCH {
+            self.backlog = 0;
+        }
     }
 
     /// Returns whether the messages changed any membership.

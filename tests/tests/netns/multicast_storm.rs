@@ -93,3 +93,33 @@ fn report_storm_does_not_starve_the_agent() {
     });
     figure("a_storm_of_reports", "reports of 50 000 dropped before the agent", refused);
 }
+
+#[test]
+fn joins_that_a_full_ring_buffer_has_dropped_are_learned() {
+    let lab = lab("overflow");
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| container(&lab, name));
+    let host = &lab.hosts[0];
+    // The other nodes have reported, so they get no more startup queries.
+    let known: IpAddr = "239.1.2.3".parse().expect("a group");
+    let known_sockets = [b, c].map(|container| listen(container, known));
+    assert_received(a, known, &known_sockets[1]);
+    std::thread::sleep(Duration::from_secs(5));
+    host.pause_agent(true).expect("paused");
+    // Long reports fill the ring buffer, and short ones the rest of it.
+    let short = reports().into_iter().map(|report| report[..8].to_vec()).collect();
+    for (reports, seconds) in [(reports(), 3), (short, 1)] {
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_secs(seconds) {
+            storm(a, IGMP, (REPORTS, 0).into(), &reports, 100);
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+    let [remote, local] = ["ff05::1:3", "239.1.2.4"].map(|group| group.parse().expect("a group"));
+    let sockets = [listen(c, remote), listen(d, local)];
+    // Each join is repeated within a second.
+    std::thread::sleep(Duration::from_secs(3));
+    host.pause_agent(false).expect("resumed");
+    assert!(dropped(host, "unheard", BLUE) > 0, "the ring buffer has not overflowed");
+    assert_received(a, remote, &sockets[0]);
+    assert_received(b, local, &sockets[1]);
+}

@@ -81,6 +81,8 @@ struct Peer {
     pending_syncs: u8,
     /// Whether it has sent a query that we must answer.
     queried: bool,
+    /// Whether it is due an extra query.
+    needs_query: bool,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +101,7 @@ struct Network {
 }
 
 /// The snooping state of all networks with local containers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Machine {
     /// The source MAC address of its frames.
     mac: MacAddr,
@@ -108,12 +110,15 @@ pub struct Machine {
     outgoing: Vec<Outgoing>,
     /// Whether a tick has passed since the last call of `outgoing`, so that retransmissions are due.
     retransmit: bool,
+    /// Whether reports may have been lost since the last extra query, and when that was sent.
+    has_lost_reports: bool,
+    last_extra_query: Option<Instant>,
 }
 
 impl Machine {
     /// Creates an empty state.
     pub fn new(mac: MacAddr) -> Self {
-        Self { mac, networks: BTreeMap::new(), next_round: None, outgoing: Vec::new(), retransmit: false }
+        Self { mac, ..Self::default() }
     }
 
     /// Sets the members of the networks with local containers. Returns whether any listener was removed.
@@ -173,6 +178,11 @@ impl Machine {
         }
     }
 
+    /// Schedules an extra query to all members, because reports may have been lost.
+    pub const fn query_again(&mut self) {
+        self.has_lost_reports = true;
+    }
+
     /// Runs the timers. Returns whether the listeners changed.
     pub fn tick(&mut self, now: Instant) -> bool {
         self.retransmit = true;
@@ -180,8 +190,16 @@ impl Machine {
         if is_round {
             self.next_round = Some(now + QUERY_INTERVAL);
         }
+        let is_extra_query = self.has_lost_reports
+            && self.last_extra_query.is_none_or(|last| now.duration_since(last) >= REPORT_WINDOW);
+        if is_extra_query {
+            (self.has_lost_reports, self.last_extra_query) = (false, Some(now));
+        }
         let mut listeners_changed = false;
         for network in self.networks.values_mut() {
+            if is_extra_query {
+                network.query_again(now);
+            }
             listeners_changed |= network.expire(now);
             if is_round {
                 listeners_changed |= network.next_round();
@@ -228,6 +246,7 @@ impl Network {
                 last_report: None,
                 pending_syncs: STARTUP_QUERIES,
                 queried: false,
+                needs_query: false,
             };
             self.peers.entry(*vtep).or_insert(new).is_node = *is_node;
         }
@@ -332,6 +351,14 @@ impl Network {
         self.record_removals(&gone)
     }
 
+    fn query_again(&mut self, now: Instant) {
+        self.pending_queries.clone_from(&self.ports);
+        for peer in self.peers.values_mut() {
+            // The reply starts no round: a part of it may be lost too.
+            (peer.needs_query, peer.last_report) = (true, peer.last_report.and(Some(now)));
+        }
+    }
+
     /// The frames that are due. Retransmissions are included only if `retransmit` is set.
     fn outgoing(&mut self, mac: MacAddr, retransmit: bool) -> Vec<(Listener, Vec<u8>)> {
         let mut outgoing = Vec::new();
@@ -356,7 +383,7 @@ impl Network {
             if sync_due && !peer.is_node {
                 send(to, &message::advertisements(mac));
             }
-            if sync_due && !(peer.is_node && peer.last_report.is_some()) {
+            if mem::take(&mut peer.needs_query) || sync_due && !(peer.is_node && peer.last_report.is_some()) {
                 send(to, &queries);
             }
             if mem::take(&mut peer.queried) || sync_due {

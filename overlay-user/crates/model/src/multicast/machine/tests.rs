@@ -281,3 +281,23 @@ fn two_hundred_groups_come_and_go() {
     assert_eq!(scenario.machine.listeners().count(), 1024);
     assert_eq!(scenario.machine.over_limit().collect::<Vec<_>>(), [(vni(), PORT)]);
 }
+
+#[test]
+fn lost_reports_cause_limited_extra_queries_that_expire_nothing() {
+    let mut scenario = Scenario::new();
+    scenario.report(NODE, &[(GROUP, Record::Member), (GROUP_V6, Record::Member)]);
+    let queried = |sent: Vec<(Listener, Message)>| -> BTreeSet<_> {
+        sent.into_iter().filter(|(_, message)| *message == Message::Query).map(|(to, _)| to).collect()
+    };
+    assert_eq!(queried(scenario.advance(20)), [].into());
+    scenario.machine.query_again();
+    for _ in 0..6 {
+        assert_eq!(queried(scenario.advance(1)), [PORT, OTHER, NODE, PLAIN].into());
+        // The other half of each reply is lost.
+        scenario.report(NODE, &[(GROUP, Record::Member)]);
+        scenario.machine.query_again();
+        assert_eq!(queried(scenario.advance(9)), [].into());
+    }
+    scenario.advance(QUERY_INTERVAL.as_secs());
+    assert_eq!(scenario.listeners(GROUP_V6), [NODE]);
+}
