@@ -123,8 +123,9 @@ pub(crate) fn run(full: bool, accept: bool, services: bool, only: Option<&str>) 
         let image = image::make(&kernel, &tests, &script, (&[], &[]))?;
         println!("{series}  boots {}", kernel.release);
         first.get_or_insert_with(|| kernel.clone());
-        machines
-            .push(thread::spawn(move || run_on(&kernel, Machine { image: &image, disk: None, clock: None })));
+        // In real time, the verifier alone would exceed the tests' timeouts when the VMs share CPUs.
+        let clock = Some(Clock::Fast);
+        machines.push(thread::spawn(move || run_on(&kernel, Machine { image: &image, disk: None, clock })));
     }
     println!("{NOT_RUN}");
     let mut outcomes = Vec::new();

@@ -62,8 +62,8 @@ pub(super) enum Tier {
 }
 
 impl Tier {
-    /// The tiers that CI runs. `Vm` is left out because emulation on a busy machine exceeds the tests' timeouts, and the
-    /// others because they need further builds, a Kubernetes cluster or Chromium.
+    /// The tiers that CI runs. `Vm` is left out because it takes an hour, and the others because they need further builds,
+    /// a Kubernetes cluster or Chromium.
     pub(super) const CI: [Self; 19] = [
         // These run one at a time.
         Self::Encryption,
