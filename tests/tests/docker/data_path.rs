@@ -21,7 +21,8 @@ fn traffic_uses_the_swarm_data_path_address_and_port() -> Result<()> {
     if plugin().is_some() {
         lab.plugin_known(&lab.driver)?;
     }
-    let tunnels = format!("udp port {PORT} or udp port 4789");
+    // The capture also sees decapsulated anchor probes, whose source port is that of VXLAN.
+    let tunnels = format!("udp dst port {PORT} or udp dst port 4789");
     let mut capture = Capture::start(&lab.manager()?.netns, "eth0", &tunnels)?;
     web_and_clients(&lab, 2)?;
     all_reach(&lab)?;
