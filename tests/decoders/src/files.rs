@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_common::MacAddr;
 use overlay_user::{
     cluster::{
-        Cluster, NodePort, Published, ServicePort, endpoint_block, network_block, publish_line, routes_line,
-        service_block,
+        Cluster, NodeKind, NodePort, Published, ServicePort, endpoint_block, network_block, publish_line,
+        routes_line, service_block,
     },
     config::Config,
     decoders,
@@ -246,7 +246,9 @@ fn cluster(input: &[u8]) -> bool {
 fn check_blocks(cluster: &Cluster) {
     let node = |node: &overlay_user::cluster::Node| {
         let vteps: Vec<String> = node.vteps.iter().map(|vtep| format!("\"{vtep}\"")).collect();
-        format!("[[node]]\nname = \"{}\"\nvtep = [{}]\n", node.name, vteps.join(", "))
+        // An external node gets no host endpoint.
+        let kind = if node.kind == NodeKind::External { "kind = \"external\"\n" } else { "" };
+        format!("[[node]]\nname = \"{}\"\nvtep = [{}]\n{kind}", node.name, vteps.join(", "))
     };
     let mut text: String = cluster.nodes.values().map(node).collect();
     for network in cluster.networks.values() {
