@@ -3,12 +3,8 @@
 use std::{error::Error, fmt::Debug, io, ops::ControlFlow};
 
 use netlink_packet_core::{
-    Emitable as _, NLM_F_ACK, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
-    NetlinkSerializable,
-};
-use netlink_packet_generic::{
-    GenlMessage,
-    ctrl::{GenlCtrl, GenlCtrlCmd, nlas::GenlCtrlAttrs},
+    DecodeError, DefaultNla, Emitable as _, NLM_F_ACK, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader,
+    NetlinkMessage, NetlinkSerializable, Nla as _, NlasIterator, Parseable as _,
 };
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_GENERIC};
 use rustix::net::sockopt;
@@ -16,19 +12,75 @@ use zeroize::Zeroizing;
 
 use super::socket::read_reply;
 
+/// `GENL_ID_CTRL`, `CTRL_CMD_GETFAMILY`, `CTRL_ATTR_FAMILY_ID`, `CTRL_ATTR_FAMILY_NAME`.
+const CONTROLLER: u16 = 16;
+const GET_FAMILY: u8 = 3;
+const FAMILY_ID: u16 = 1;
+const FAMILY_NAME: u16 = 2;
+/// Length of the generic header (`genlmsghdr`): command, version, two bytes reserved.
+pub(super) const HEADER: usize = 4;
+
+/// A generic netlink message whose attributes are not parsed further.
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) family: u16,
+    pub(super) command: u8,
+    pub(super) attributes: Vec<DefaultNla>,
+}
+
+impl Message {
+    /// The value of an attribute, if it exists and has `N` bytes.
+    pub(super) fn value<const N: usize>(&self, kind: u16) -> Option<[u8; N]> {
+        let found = self.attributes.iter().find(|attribute| attribute.kind() == kind)?;
+        let mut value = [0; N];
+        (found.value_len() == N).then(|| found.emit_value(&mut value))?;
+        Some(value)
+    }
+}
+
+impl NetlinkSerializable for Message {
+    fn message_type(&self) -> u16 {
+        self.family
+    }
+
+    fn buffer_len(&self) -> usize {
+        HEADER + self.attributes.as_slice().buffer_len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        // All commands that we use are version 1.
+        buffer[..HEADER].copy_from_slice(&[self.command, 1, 0, 0]);
+        self.attributes.as_slice().emit(&mut buffer[HEADER..]);
+    }
+}
+
+impl NetlinkDeserializable for Message {
+    type Error = DecodeError;
+
+    fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
+        let (Some(command), Some(attributes)) = (payload.first(), payload.get(HEADER..)) else {
+            return Err(DecodeError::from("truncated generic netlink header"));
+        };
+        let attributes = NlasIterator::new(attributes).map(|nla| DefaultNla::parse(&nla?));
+        Ok(Self {
+            family: header.message_type,
+            command: *command,
+            attributes: attributes.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
 /// The ID of a family; `NotFound` if the kernel has no such family.
 pub(super) fn family(name: &str) -> io::Result<u16> {
-    let nlas = vec![GenlCtrlAttrs::FamilyName(name.to_owned())];
-    let replies = request(&GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas }), 0)?;
+    // Not the library's `GenlCtrl`, whose parser panics on a malformed policy.
+    let attributes = vec![DefaultNla::new(FAMILY_NAME, [name.as_bytes(), &[0]].concat())];
+    let replies = request(&Message { family: CONTROLLER, command: GET_FAMILY, attributes }, 0)?;
     family_of(&replies).ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 /// The family ID in the replies.
-fn family_of(replies: &[GenlMessage<GenlCtrl>]) -> Option<u16> {
-    replies
-        .iter()
-        .flat_map(|reply| &reply.payload.nlas)
-        .find_map(|attribute| if let GenlCtrlAttrs::FamilyId(id) = attribute { Some(*id) } else { None })
+fn family_of(replies: &[Message]) -> Option<u16> {
+    replies.iter().find_map(|reply| reply.value(FAMILY_ID)).map(u16::from_ne_bytes)
 }
 
 /// The family ID in a datagram.
@@ -120,4 +172,15 @@ where
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernel_resolves_a_family_name() {
+        assert_eq!(family("nlctrl").expect("the controller"), CONTROLLER);
+        assert_eq!(family("no-such-family").expect_err("unknown").kind(), io::ErrorKind::NotFound);
+    }
 }

@@ -1,15 +1,16 @@
 //! Detects native XDP support through the generic netlink family `netdev` (Linux 6.3).
 
-use netlink_packet_core::{
-    DecodeError, DefaultNla, Emitable as _, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable,
-    Nla as _, NlasIterator, Parseable as _,
-};
+use netlink_packet_core::DefaultNla;
 use overlay_model::{
     config::UnderlayMode,
     tables::{Ifindex, event::Framing},
 };
 
-use super::{Host, UnderlayError, generic, links::Link};
+use super::{
+    Host, UnderlayError,
+    generic::{self, Message},
+    links::Link,
+};
 
 /// `NETDEV_CMD_DEV_GET`, `NETDEV_A_DEV_IFINDEX`, `NETDEV_A_DEV_XDP_FEATURES`.
 const GET_DEVICE: u8 = 1;
@@ -17,8 +18,6 @@ const IFINDEX: u16 = 1;
 const XDP_FEATURES: u16 = 3;
 /// `NETDEV_XDP_ACT_BASIC`: passes and drops.
 const BASIC: u64 = 1;
-/// Length of the generic header (`genlmsghdr`): command, version, two bytes reserved.
-const HEADER: usize = 4;
 
 impl Host {
     /// Whether the underlay device should run XDP. Fails if XDP is requested but unsupported.
@@ -73,59 +72,11 @@ pub(super) fn decode_support(datagram: &[u8]) -> Option<bool> {
     replies.first().and_then(has_basic)
 }
 
-/// A generic netlink message.
-#[derive(Debug)]
-struct Message {
-    family: u16,
-    command: u8,
-    attributes: Vec<DefaultNla>,
-}
-
-impl Message {
-    /// The value of an attribute, if it exists and has `N` bytes.
-    fn value<const N: usize>(&self, kind: u16) -> Option<[u8; N]> {
-        let found = self.attributes.iter().find(|attribute| attribute.kind() == kind)?;
-        let mut value = [0; N];
-        (found.value_len() == N).then(|| found.emit_value(&mut value))?;
-        Some(value)
-    }
-}
-
-impl NetlinkSerializable for Message {
-    fn message_type(&self) -> u16 {
-        self.family
-    }
-
-    fn buffer_len(&self) -> usize {
-        HEADER + self.attributes.as_slice().buffer_len()
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        // All commands that we use are version 1.
-        buffer[..HEADER].copy_from_slice(&[self.command, 1, 0, 0]);
-        self.attributes.as_slice().emit(&mut buffer[HEADER..]);
-    }
-}
-
-impl NetlinkDeserializable for Message {
-    type Error = DecodeError;
-
-    fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
-        let (Some(command), Some(attributes)) = (payload.first(), payload.get(HEADER..)) else {
-            return Err(DecodeError::from("truncated generic netlink header"));
-        };
-        let attributes = NlasIterator::new(attributes).map(|nla| DefaultNla::parse(&nla?));
-        Ok(Self {
-            family: header.message_type,
-            command: *command,
-            attributes: attributes.collect::<Result<_, _>>()?,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use netlink_packet_core::{NetlinkDeserializable as _, NetlinkHeader};
+
+    use super::{generic::HEADER, *};
 
     fn link(kind: Option<&str>) -> Link {
         Link {
