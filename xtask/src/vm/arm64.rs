@@ -4,7 +4,7 @@ use std::{
     fs,
     io::Write as _,
     net::{IpAddr, Ipv4Addr, TcpStream},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     thread,
 };
@@ -15,9 +15,9 @@ use overlay_lab::{
 };
 
 use super::{
-    Run, image,
+    image,
     kernel::{self, Kernel},
-    machine::Machine,
+    machine::{Clock, Machine},
     run_in, script_line,
 };
 use crate::{
@@ -43,40 +43,50 @@ const ARM: Ipv4Addr = Ipv4Addr::new(10, 1, 200, 2);
 const JOINED: &str = "vm: joined";
 const STREAM_BYTES: usize = 4 << 20;
 
-/// Runs `prog` in one VM, and the traffic tests in another. `overlay` is the binary of a release.
+/// Runs `prog`, the traffic tests and the mixed cluster, each in its own VM. `overlay` is the binary of a release.
 pub(crate) fn run() -> Result<Count> {
     let tests = Tests::cross_build(&["prog", "netns"], Arch::Arm64)?;
     let overlay = ("overlay", build::release_for(Arch::Arm64)?);
     let binary =
         |name| Ok::<_, anyhow::Error>((name, tests.path(name).context("cargo built no test")?.to_owned()));
     let (dir, system) = guest()?;
-    let [first, second] =
-        ["arm64-prog", "arm64-lab"].map(|name| Kernel::unpacked(name, Arch::Arm64, dir.clone()));
-    let (first, second, lab) = (first?, second?, x86_node()?);
-    let prog: Run = ("prog", Filters::skip(&["random::"]));
-    let script = join_script(&lab)? + &script_line(&("netns", Filters::only(&NETNS)));
-    let images = [
-        image::foreign(&first, &system, &[binary("prog")?], &script_line(&prog))?,
-        image::foreign(&second, &system, &[overlay, binary("netns")?], &script)?,
-    ];
-    let machine = |index: usize| Machine { image: &images[index], disk: None, clock: None };
-    let mut with_nic = lab.underlay.netns.command(QEMU);
-    with_nic.args(["-netdev", "tap,id=nic,ifname=tap0,script=no,downscript=no"]);
-    with_nic.args(["-device", "virtio-net-pci,netdev=nic,romfile="]);
-    let (mut total, mut mixed, mut has_stream) =
-        (Count::default(), Err(anyhow!("the VM did not join")), false);
+    let vm = |name, programs: &[(&str, PathBuf)], script: &str| {
+        let kernel = Kernel::unpacked(name, Arch::Arm64, dir.clone())?;
+        let image = image::foreign(&kernel, &system, programs, script)?;
+        anyhow::Ok((kernel, image))
+    };
+    // In real time, the tests' own traffic would starve the agents, and no rate limit would be reached.
+    let run_tests = |(kernel, image): &(Kernel, PathBuf)| {
+        let machine = Machine { image, disk: None, clock: Some(Clock::Fast) };
+        anyhow::Ok(run_in(Command::new(QEMU), kernel, machine, |_| {})?.count)
+    };
+    let prog = vm("arm64-prog", &[binary("prog")?], &script_line(&("prog", Filters::skip(&["random::"]))))?;
+    let script = script_line(&("netns", Filters::only(&NETNS)));
+    let netns = vm("arm64-netns", &[overlay.clone(), binary("netns")?], &script)?;
+    let lab = x86_node()?;
+    let (kernel, image) = vm("arm64-mixed", &[overlay], &join_script(&lab)?)?;
     thread::scope(|scope| {
-        let prog = scope.spawn(|| run_in(Command::new(QEMU), &first, machine(0), |_| {}));
-        let traffic = run_in(with_nic, &second, machine(1), |line| {
-            has_stream |= line == format!("vm: received {STREAM_BYTES}");
-            if line == JOINED {
-                mixed = check_mixed(&lab);
-            }
-        });
-        total.add(traffic?.count);
-        total.add(prog.join().map_err(|_| anyhow!("a VM thread panicked"))??.count);
-        anyhow::Ok(())
-    })?;
+        let prog = scope.spawn(|| run_tests(&prog));
+        let mut total = run_mixed(&lab, &kernel, &image)?;
+        total.add(run_tests(&netns)?);
+        total.add(prog.join().map_err(|_| anyhow!("a VM thread panicked"))??);
+        Ok(total)
+    })
+}
+
+/// Boots the VM that joins the lab. It runs in real time, like the lab's host.
+fn run_mixed(lab: &Lab, kernel: &Kernel, image: &Path) -> Result<Count> {
+    let mut qemu = lab.underlay.netns.command(QEMU);
+    qemu.args(["-netdev", "tap,id=nic,ifname=tap0,script=no,downscript=no"]);
+    qemu.args(["-device", "virtio-net-pci,netdev=nic,romfile="]);
+    let (mut mixed, mut has_stream) = (Err(anyhow!("the VM did not join")), false);
+    let outcome = run_in(qemu, kernel, Machine { image, disk: None, clock: None }, |line| {
+        has_stream |= line == format!("vm: received {STREAM_BYTES}");
+        if line == JOINED {
+            mixed = check_mixed(lab);
+        }
+    });
+    let mut total = outcome?.count;
     match mixed.and_then(|()| has_stream.then_some(()).context("the TCP stream did not arrive")) {
         Ok(()) => total.passed += 1,
         Err(error) => total.fail("a cluster of both architectures", &format!("{error:#}")),
