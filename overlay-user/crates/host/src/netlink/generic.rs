@@ -18,7 +18,7 @@ const GET_FAMILY: u8 = 3;
 const FAMILY_ID: u16 = 1;
 const FAMILY_NAME: u16 = 2;
 /// Length of the generic header (`genlmsghdr`): command, version, two bytes reserved.
-pub(super) const HEADER: usize = 4;
+const HEADER: usize = 4;
 
 /// A generic netlink message whose attributes are not parsed further.
 #[derive(Debug)]
@@ -182,5 +182,18 @@ mod tests {
     fn the_kernel_resolves_a_family_name() {
         assert_eq!(family("nlctrl").expect("the controller"), CONTROLLER);
         assert_eq!(family("no-such-family").expect_err("unknown").kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn a_reply_is_parsed_and_a_truncated_one_rejected() {
+        let header = NetlinkHeader::default();
+        // Attribute 3, with eight bytes.
+        let bytes = [1, 1, 0, 0, 12, 0, 3, 0, 1, 0, 0, 0, 0, 0, 0, 0];
+        let reply = Message::deserialize(&header, &bytes).expect("whole");
+        assert_eq!(reply.value(3), Some(1_u64.to_ne_bytes()));
+        assert_eq!(reply.value::<4>(3), None);
+        for length in (0..HEADER).chain(HEADER + 1..bytes.len()) {
+            Message::deserialize(&header, &bytes[..length]).expect_err("cut");
+        }
     }
 }

@@ -74,9 +74,7 @@ pub(super) fn decode_support(datagram: &[u8]) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use netlink_packet_core::{NetlinkDeserializable as _, NetlinkHeader};
-
-    use super::{generic::HEADER, *};
+    use super::*;
 
     fn link(kind: Option<&str>) -> Link {
         Link {
@@ -115,17 +113,5 @@ mod tests {
         // Its driver has no `ndo_bpf`. Kernels before 6.3 do not report support.
         assert_ne!(supports_xdp(Ifindex(1)), Some(true));
         assert_eq!(supports_xdp(Ifindex(u32::MAX)), None);
-    }
-
-    #[test]
-    fn a_reply_is_parsed_and_a_truncated_one_rejected() {
-        let header = NetlinkHeader::default();
-        let bytes = [1, 1, 0, 0, 12, 0, 3, 0, 1, 0, 0, 0, 0, 0, 0, 0];
-        let reply = Message::deserialize(&header, &bytes).expect("whole");
-        assert_eq!(reply.value(XDP_FEATURES), Some(BASIC.to_ne_bytes()));
-        assert_eq!(reply.value::<4>(XDP_FEATURES), None);
-        for length in (0..HEADER).chain(HEADER + 1..bytes.len()) {
-            Message::deserialize(&header, &bytes[..length]).expect_err("cut");
-        }
     }
 }
