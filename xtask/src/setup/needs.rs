@@ -17,7 +17,7 @@ pub(crate) enum Group {
     Build,
     /// Hosts and containers as namespaces.
     Lab,
-    /// Small tools that send traffic and configure offloads and firewalls.
+    /// Small tools that send traffic and configure firewalls.
     Traffic,
     /// Packet capture and dissection, and third-party multicast programs.
     Protocols,
@@ -60,6 +60,7 @@ pub(crate) enum Group {
 /// Debian packages whose commands the project calls.
 const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Lab, "bpftool", &["bpftool"]),
+    (Group::Lab, "ethtool", &["ethtool"]),
     (Group::Lab, "iproute2", &["ip"]),
     (Group::Lab, "iputils-ping", &["ping"]),
     (Group::Lab, "util-linux", &["nsenter", "chrt", "setpriv", "unshare"]),
@@ -67,7 +68,6 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Protocols, "busybox-static", &["busybox"]),
     (Group::Protocols, "dnsmasq-base", &["dnsmasq"]),
     (Group::Traffic, "conntrack", &["conntrack"]),
-    (Group::Traffic, "ethtool", &["ethtool"]),
     (Group::Protocols, "iperf", &["iperf"]),
     (Group::Traffic, "iptables", &["iptables"]),
     (Group::Protocols, "keepalived", &["keepalived"]),
