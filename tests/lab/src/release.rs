@@ -13,13 +13,15 @@ pub enum Release {
     E297773,
     /// 0.2.0, ABI 17: adds policies, the connection table, direct routing and flows.
     D8f34259,
+    /// 0.3.0, ABI 20: adds DNS, selectors, translation and nodes behind NAT.
+    R3212c772,
 }
 
 impl Release {
     /// All releases.
-    pub const ALL: [Self; 3] = [Self::C81df54, Self::E297773, Self::D8f34259];
+    pub const ALL: [Self; 4] = [Self::C81df54, Self::E297773, Self::D8f34259, Self::R3212c772];
     /// The release from which CI upgrades.
-    pub const LATEST: Self = Self::D8f34259;
+    pub const LATEST: Self = Self::R3212c772;
 
     /// Its abbreviated commit.
     pub fn commit(self) -> &'static str {
@@ -27,6 +29,7 @@ impl Release {
             Self::C81df54 => "c81df54",
             Self::E297773 => "e297773",
             Self::D8f34259 => "d8f34259",
+            Self::R3212c772 => "3212c772",
         }
     }
 

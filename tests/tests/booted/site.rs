@@ -3,7 +3,7 @@
 //! | network | options | in the guest | on the peer |
 //! |---|---|---|---|
 //! | blue | dual-stack | `web` | `client` |
-//! | red | `dns`, `publish`; needs 0.3.0 | `app`, with a host port | `db` |
+//! | red | `dns`, `publish` | `app`, with a host port | `db` |
 
 use std::{
     fs,

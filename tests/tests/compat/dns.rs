@@ -1,4 +1,4 @@
-//! A network with DNS that a node of the latest release joins.
+//! A network with DNS that a node of 0.2.0 joins.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn containers_of_an_earlier_release_have_names() -> Result<()> {
-    let Some(previous) = Release::LATEST.binary(NAME) else { return Ok(()) };
+    let Some(previous) = Release::D8f34259.binary(NAME) else { return Ok(()) };
     let mut fleet = Fleet::unstarted("cdns", 2);
     fleet.lab.hosts[1].overlay = previous;
     let token = run(fleet.lab.hosts[0].overlay().args(["cluster", "init", "--seed", "10.88.0.1"]))?;

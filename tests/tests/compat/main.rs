@@ -16,6 +16,7 @@ mod policies;
 mod programs;
 mod recorded;
 mod resources;
+mod selectors;
 mod shape;
 mod state;
 mod translation;

@@ -1,4 +1,4 @@
-//! A node of the latest release beside one with a public address.
+//! A node of 0.2.0 beside one with a public address.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn an_earlier_release_keeps_the_private_path() {
-    let Some(previous) = Release::LATEST.binary(NAME) else { return };
+    let Some(previous) = Release::D8f34259.binary(NAME) else { return };
     let mut fleet = Fleet::unstarted("cnat", 2);
     let site = Site::new(&fleet.lab, "r1", public(51));
     site.add_translated(&mut fleet.lab, 0, private(4), public(101));

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 
-use overlay_lab::{Engine, Host, Lab, Options, Release, wait_for};
+use overlay_lab::{Engine, Host, Lab, Options, Release, translation::wait_switched, wait_for};
 use serde_json::{Value, json};
 
 use crate::{recorded, resources::enable_forwarding};
@@ -26,6 +26,15 @@ const SETUP: &[(Release, &str)] = &[
     (
         Release::D8f34259,
         "policy add trial --network fast --for any --deny-from 10.9.0.0/16 --deny-to outside --audit",
+    ),
+    (Release::R3212c772, "network create shop --subnet 10.5.0.0/24 --dns --routing translated"),
+    (
+        Release::R3212c772,
+        "service add db --network shop --ip 10.5.0.100 --select compose:shop/db --select endpoint:db",
+    ),
+    (
+        Release::R3212c772,
+        "policy add db --network shop --for compose:shop/db --allow-from container-label:tier=web",
     ),
 ];
 
@@ -57,6 +66,10 @@ fn restored(host: &Host, release: Release) -> Value {
         let keys = ["name", "network", "for", "allow_from", "allow_to", "deny_from", "deny_to", "audit"];
         restored["policies"] = list(&["policy", "list"], &keys).into();
         restored["routing"] = list(&["network", "list"], &["name", "routing"]).into();
+    }
+    if release >= Release::R3212c772 {
+        restored["dns"] = list(&["network", "list"], &["name", "dns", "container_labels"]).into();
+        restored["selectors"] = list(&["service", "list"], &["id", "selectors"]).into();
     }
     restored
 }
@@ -101,6 +114,9 @@ fn check(release: Release) {
     let host = &mut lab.hosts[0];
     copy_files(&recorded::file(release, "state"), &host.state_dir());
     host.start_agent().expect("an agent");
+    if release >= Release::R3212c772 {
+        wait_switched(std::slice::from_ref(host), 1).expect("the programs for translation");
+    }
     let expected = fs::read(recorded::file(release, "state.json")).expect("read");
     assert_eq!(restored(host, release), serde_json::from_slice::<Value>(&expected).expect("JSON"));
     // As after a reboot, the agent has to recreate the host's interface for the published port.
@@ -122,4 +138,9 @@ fn the_state_directory_of_e297773_opens() {
 #[test]
 fn the_state_directory_of_d8f34259_opens() {
     check(Release::D8f34259);
+}
+
+#[test]
+fn the_state_directory_of_3212c772_opens() {
+    check(Release::R3212c772);
 }

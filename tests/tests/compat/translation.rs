@@ -1,4 +1,4 @@
-//! A node of the latest release in a network that translates.
+//! A node of 0.2.0 in a network that translates.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const PORT: u16 = 7000;
 
 #[test]
 fn an_earlier_release_gets_vxlan() {
-    let Some(previous) = Release::LATEST.binary(NAME) else { return };
+    let Some(previous) = Release::D8f34259.binary(NAME) else { return };
     let mut fleet = Fleet::unstarted("ctrans", 3);
     fleet.lab.hosts[2].overlay = previous;
     fleet.start();

@@ -44,8 +44,8 @@ pub(super) fn prepare(tier: Tier, options: &Options) -> Result<Programs> {
         }
         _ => {}
     }
-    if options.selection().runs_older_release(tier) {
-        programs.extend(optional("OVERLAY_RELEASES_DIR", || earlier::binary(Release::E297773))?);
+    if let Some(release) = options.selection().older_release(tier) {
+        programs.extend(optional("OVERLAY_RELEASES_DIR", || earlier::binary(release))?);
     }
     Ok(programs)
 }

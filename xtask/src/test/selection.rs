@@ -1,5 +1,7 @@
 //! Which tiers, and which of their tests, a run includes. `Quick` and `Rest` together run each of CI's tests once.
 
+use overlay_lab::Release;
+
 use super::{filters::Filters, tier::Tier};
 use crate::setup::Group;
 
@@ -53,12 +55,15 @@ pub(super) const CI_SEEDS: u64 = 100;
 pub(super) const CI_ENCRYPTION_KERNEL: &str = "6.12";
 /// The seed of CI's fuzzing, so that an unrelated change cannot fail it.
 pub(super) const CI_SEED: u64 = 1;
-/// The tests that run 0.1.0. CI builds only the latest release.
-const WITH_OLDER_RELEASE: [(Tier, &str); 4] = [
-    (Tier::Cluster, "policy::a_node_of_an_earlier_release"),
-    (Tier::Faults, "previous_release::"),
-    (Tier::Hosts, "start_order::a_rolling_upgrade"),
-    (Tier::Netns, "direct::settings::a_node_of_an_earlier_release"),
+/// The tests that run an older release. CI builds only the latest one.
+const WITH_OLDER_RELEASE: [(Tier, &str, Release); 7] = [
+    (Tier::Cluster, "policy::a_node_of_an_earlier_release", Release::E297773),
+    (Tier::Compat, "dns::containers_of_an_earlier_release", Release::D8f34259),
+    (Tier::Compat, "nat::an_earlier_release", Release::D8f34259),
+    (Tier::Compat, "translation::an_earlier_release", Release::D8f34259),
+    (Tier::Faults, "previous_release::", Release::E297773),
+    (Tier::Hosts, "start_order::a_rolling_upgrade", Release::E297773),
+    (Tier::Netns, "direct::settings::a_node_of_an_earlier_release", Release::E297773),
 ];
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
@@ -108,15 +113,19 @@ impl Selection {
     pub(super) fn filters(self, tier: Tier) -> Filters {
         let mut filters = self.share(tier);
         if matches!(self, Self::Quick | Self::Rest) {
-            let left_out = WITH_OLDER_RELEASE.iter().chain(NOT_IN_CI).filter(|(of, _)| *of == tier);
+            let with_older = WITH_OLDER_RELEASE.into_iter().map(|(of, test, _)| (of, test));
+            let left_out = with_older.chain(NOT_IN_CI.iter().copied()).filter(|(of, _)| *of == tier);
             filters.skip.extend(left_out.map(|(_, test)| test));
         }
         filters
     }
 
-    /// Whether some of those tests need the binary of 0.1.0.
-    pub(super) fn runs_older_release(self, tier: Tier) -> bool {
-        matches!(self, Self::Full | Self::One(_)) && WITH_OLDER_RELEASE.iter().any(|(of, _)| *of == tier)
+    /// The older release whose binary some of those tests need.
+    pub(super) fn older_release(self, tier: Tier) -> Option<Release> {
+        if matches!(self, Self::Quick | Self::Rest) {
+            return None;
+        }
+        WITH_OLDER_RELEASE.into_iter().find(|(of, ..)| *of == tier).map(|(.., release)| release)
     }
 
     /// How `Quick` and `Rest` divide a tier.
