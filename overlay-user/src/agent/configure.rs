@@ -8,7 +8,7 @@ use crate::engine;
 /// The options of `overlay agent`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct AgentArgs {
-    /// Join a cluster with the token from `overlay cluster init`; needed only on the first start
+    /// Store this join token first; unlike with `overlay cluster join`, other users can see it for a moment
     #[arg(long, value_name = "TOKEN", env = "OVERLAY_JOIN", hide_env_values = true)]
     pub join: Option<String>,
     /// Disable gossip encryption and authentication; for isolated labs only

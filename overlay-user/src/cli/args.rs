@@ -50,11 +50,9 @@ pub(super) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Run the node agent in the foreground
-    #[command(
-        after_help = "Example: overlay agent --join overlay1.TOKEN\n         overlay agent --config /etc/overlay/overlay.toml"
-    )]
+    #[command(after_help = "Example: overlay agent --config /etc/overlay/overlay.toml")]
     Agent(AgentArgs),
-    /// Create a cluster and manage its join token and gossip keys
+    /// Create or join a cluster, and manage its join token and gossip keys
     #[command(subcommand, after_help = "Example: overlay cluster init")]
     Cluster(Cluster),
     /// Show node status (exit code 0: healthy, 1: degraded, 2: agent not responding)
@@ -182,10 +180,17 @@ pub(super) enum Command {
 #[derive(Debug, Subcommand)]
 pub(super) enum Cluster {
     /// Create a cluster on this host and print its join token
-    #[command(after_help = "Example: overlay cluster init --seed 10.88.0.1")]
+    #[command(after_help = "Example: overlay cluster init --seed 10.88.0.1 > token")]
     Init(ClusterInit),
+    /// Store a join token on this host, so that its agent joins that cluster
+    #[command(after_help = "Example: overlay cluster join token && systemctl enable --now overlay")]
+    Join {
+        /// File with the token, or `-` for standard input
+        #[arg(default_value = "-")]
+        file: PathBuf,
+    },
     /// Print the cluster's join token
-    #[command(after_help = "Example: overlay agent --join $(ssh h1 overlay cluster token)")]
+    #[command(after_help = "Example: ssh h1 overlay cluster token | overlay cluster join")]
     Token(Output),
     /// Confirm a mass deletion of endpoints, which is otherwise delayed for a minute
     #[command(after_help = "Example: overlay cluster accept")]
@@ -245,9 +250,11 @@ pub(super) enum ClusterKey {
     #[command(visible_alias = "ls", after_help = "Example: overlay cluster key list -o json")]
     List(Output),
     /// Install a gossip key, or generate one and print it for the other nodes
-    #[command(after_help = "Example: overlay cluster key install")]
+    #[command(
+        after_help = "Example: overlay cluster key install > key\n         overlay cluster key install - < key"
+    )]
     Install {
-        /// Key printed by another node, or `-` to read it from standard input
+        /// `-` reads the key that another node printed from standard input; other users can see a key that is given here
         #[arg(value_name = "KEY")]
         key: Option<String>,
         #[command(flatten)]

@@ -1,6 +1,9 @@
-//! `overlay cluster init` and `overlay cluster token`, which need no agent.
+//! `overlay cluster init`, `join` and `token`, which need no agent.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
 
 use anyhow::Context as _;
 use overlay_gossip::{bootstrap, transport::JoinToken};
@@ -12,8 +15,9 @@ use overlay_model::{
 
 use super::{
     args::{ClusterInit, Output},
-    output,
+    output, secret,
 };
+use crate::agent::{self, AgentArgs};
 
 /// Creates a cluster and prints its join token.
 pub(super) fn init(paths: &Paths, args: &ClusterInit) -> anyhow::Result<String> {
@@ -31,12 +35,19 @@ pub(super) fn init(paths: &Paths, args: &ClusterInit) -> anyhow::Result<String> 
     )
 }
 
+/// Stores a join token, after the checks of an agent that starts with it.
+pub(super) fn join(paths: &Paths, file: &Path) -> anyhow::Result<String> {
+    agent::configure(paths, &AgentArgs { join: Some(secret::read_token(file)?), insecure: false })?;
+    Ok("stored the token; this host joins the cluster when its agent starts\n".to_owned())
+}
+
 /// Prints the join token of this host's cluster.
 pub(super) fn token(paths: &Paths, output: Output) -> anyhow::Result<String> {
     show(output, &bootstrap::token(&paths.state_dir)?)
 }
 
 fn show(output: Output, token: &JoinToken) -> anyhow::Result<String> {
+    secret::protect_output();
     let shown = serde_json::json!({ "token": token.to_string(), "seeds": token.seeds() });
     output::render(output, &shown, |_| format!("{token}\n"))
 }

@@ -4,7 +4,7 @@ use super::{
     agents::Agents,
     args::{self, Cluster, ClusterKey, Command, Drops, Dump, Ipam, Named, Node, Output, Prefix},
     capture, check, connections, endpoint, explain, flows, key, kubernetes, network, output, perf, policy,
-    publish, resource, route, service, status, ui,
+    publish, resource, route, secret, service, status, ui,
 };
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
@@ -18,7 +18,7 @@ use overlay_api::{
 };
 use overlay_model::paths::Paths;
 use serde::de::DeserializeOwned;
-use std::{future::Future, io, process::ExitCode};
+use std::{future::Future, path::Path, process::ExitCode};
 
 /// Runs `work` to completion on this thread.
 pub(super) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -129,7 +129,7 @@ pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
             Command::Drops(args) => drops(&client, args).await,
             Command::Dump(args) => dump(&client, args).await,
             Command::Agent(_)
-            | Command::Cluster(Cluster::Init(_) | Cluster::Token(_))
+            | Command::Cluster(Cluster::Init(_) | Cluster::Join { .. } | Cluster::Token(_))
             | Command::Status(_)
             | Command::Ping(_)
             | Command::Perf(_)
@@ -179,9 +179,10 @@ async fn cluster_key(client: &Client, command: &ClusterKey) -> anyhow::Result<St
         ClusterKey::List(output) => resource::list(client, "/v1/keys", *output, output::keys).await,
         ClusterKey::Install { key, output } => {
             let token = match key.as_deref() {
-                Some("-") => Some(io::read_to_string(io::stdin()).context("cannot read standard input")?),
+                Some("-") => Some(secret::read_token(Path::new("-"))?),
                 key => key.map(str::to_owned),
             };
+            secret::protect_output();
             let install = KeyInstall { token: token.map(|token| token.trim().to_owned()) };
             let created: KeyInstalled = client.post("/v1/keys", &install, &[], TIMEOUT).await?;
             output::render(*output, &created, |created| format!("{}\n{}\n", created.id, created.token))

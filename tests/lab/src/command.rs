@@ -84,6 +84,11 @@ impl Process {
     pub fn spawn(command: &mut Command) -> Result<Self> {
         command.spawn().map(Self).with_context(|| format!("cannot run {command:?}"))
     }
+
+    /// Its process ID.
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
 }
 
 impl Drop for Process {

@@ -22,6 +22,7 @@ mod policy;
 mod propagation;
 mod reachability;
 mod rotation;
+mod secrets;
 mod site;
 mod state_loss;
 mod ui;

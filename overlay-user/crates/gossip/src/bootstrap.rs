@@ -37,7 +37,7 @@ pub enum BootstrapError {
     },
     /// The host belongs to a different cluster.
     #[error(
-        "this host belongs to another cluster: {} lacks the token's key; leave that cluster with `overlay uninstall`, or start without --join",
+        "this host belongs to another cluster: {} lacks the token's key; leave that cluster with `overlay uninstall`, or start the agent without this token",
         path.display()
     )]
     OtherCluster {
@@ -46,12 +46,12 @@ pub enum BootstrapError {
     },
     /// The host belongs to no cluster.
     #[error(
-        "this host belongs to no cluster; create one with `overlay cluster init`, or join one with `overlay agent --join TOKEN`"
+        "this host belongs to no cluster; create one with `overlay cluster init`, or join one with `overlay cluster join`"
     )]
     None,
     /// The host has joined a cluster, but its key ring is gone.
     #[error(
-        "{} is missing, so this host has no key for its cluster; start the agent with --join TOKEN (`overlay cluster token` on another node prints it), or run `overlay cluster init` if this is the only node",
+        "{} is missing, so this host has no key for its cluster; run `overlay cluster join` with the output of `overlay cluster token` on another node, or run `overlay cluster init` if this is the only node",
         path.display()
     )]
     LostRing {
@@ -74,7 +74,7 @@ pub enum BootstrapError {
     },
     /// The file of the seeds is unusable, and has no backup.
     #[error(
-        "{} is empty or corrupt, so the addresses of the other nodes are unknown; start the agent with --join TOKEN (`overlay cluster token` on another node prints it), or remove the file if this is the only node",
+        "{} is empty or corrupt, so the addresses of the other nodes are unknown; run `overlay cluster join` with the output of `overlay cluster token` on another node, or remove the file if this is the only node",
         path.display()
     )]
     CorruptSeeds {
@@ -333,7 +333,10 @@ mod tests {
         fs::write(&path, "").expect("written");
         fs::remove_file(state_file::backup_path(&path)).expect("it is there");
         let message = seeds(dir.path()).expect_err("there is no backup").to_string();
-        assert!(message.contains("join.json is empty or corrupt") && message.contains("--join"), "{message}");
+        assert!(
+            message.contains("join.json is empty or corrupt") && message.contains("cluster join"),
+            "{message}"
+        );
         accept(dir.path(), &created).expect("joined again");
         assert_eq!(seeds(dir.path()).expect("restored"), [own]);
     }

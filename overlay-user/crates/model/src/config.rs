@@ -47,6 +47,8 @@ pub use overlay_util::logging::LogFormat;
 /// The default VXLAN UDP port (RFC 7348 section 5).
 pub const VXLAN_PORT: u16 = 4789;
 
+/// The default of `cluster.file.path`.
+const CLUSTER_FILE: &str = "/etc/overlay/cluster.toml";
 /// Maximum size of overlay.toml, in bytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 /// The kernel's hostname file.
@@ -221,7 +223,13 @@ impl Config {
         let has = |key| root.table("node").ok().flatten().is_some_and(|node| node.get(key).is_some());
         // Such a file only adds settings to those of a join token.
         let is_addition = (has_token || has("public_address")) && !has("underlay") && !has("vtep");
-        let cluster = read_cluster(&root, if is_addition { Engine::Gossip } else { Engine::File });
+        // A host that has both a token and a cluster file uses the file.
+        let has_file = || {
+            root.table("cluster").ok().flatten().is_some_and(|cluster| cluster.get("file").is_some())
+                || Path::new(CLUSTER_FILE).exists()
+        };
+        let is_joined = is_addition || has_token && !has_file();
+        let cluster = read_cluster(&root, if is_joined { Engine::Gossip } else { Engine::File });
         let engine = cluster.as_ref().map_or(Engine::File, |cluster| cluster.engine);
         let node = if engine == Engine::Kubernetes {
             // The kubelet lowercases the Node name, and the name never changes.
@@ -270,7 +278,7 @@ fn read_vxlan(root: &Table<'_>) -> Result<VxlanSection, DocumentError> {
 fn read_cluster(root: &Table<'_>, default: Engine) -> Result<ClusterSection, DocumentError> {
     let mut section = ClusterSection {
         engine: default,
-        file: FileSection { path: "/etc/overlay/cluster.toml".into() },
+        file: FileSection { path: CLUSTER_FILE.into() },
         gossip: GossipSection::default(),
         kubernetes: KubernetesSection::default(),
     };

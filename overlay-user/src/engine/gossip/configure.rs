@@ -39,19 +39,9 @@ pub(crate) fn load_config(
     } else {
         Config::load_joined(&paths.config)?
     };
-    let flag = match (token.is_some(), insecure) {
-        (true, _) => Some("--join"),
-        (false, true) => Some("--insecure"),
-        (false, false) => None,
-    };
-    if let Some(flag) = flag
-        && config.cluster.engine != Engine::Gossip
-    {
+    if (token.is_some() || insecure) && config.cluster.engine != Engine::Gossip {
         let (engine, path) = (config.cluster.engine.name(), paths.config.display());
-        bail!("{flag}: cluster.engine is {engine:?} in {path}; set it to \"gossip\" to join a cluster");
-    }
-    if let Some(token) = &token {
-        bootstrap::accept(&paths.state_dir, token)?;
+        bail!("cluster.engine is {engine:?} in {path}; set it to \"gossip\" to join a cluster");
     }
     config.cluster.gossip.insecure |= insecure;
     let known = &mut config.cluster.gossip.seeds;
@@ -62,6 +52,9 @@ pub(crate) fn load_config(
     }
     if config.node.vtep_is_detected && config.node.vteps.is_none() {
         config.node.vteps = Some(own_address(known)?.into());
+    }
+    if let Some(token) = &token {
+        bootstrap::accept(&paths.state_dir, token)?;
     }
     Ok(config)
 }

@@ -83,8 +83,15 @@ fn a_host_with_a_join_token_may_set_single_keys() {
         assert_eq!((config.cluster.engine, config.node.vtep_is_detected), (Engine::Gossip, true), "{text}");
         assert!(Config::parse(text, "host").is_err(), "without a token: {text}");
     }
-    let of_file = Config::parse_with("[node]\nunderlay = \"eth0\"", "host", true).expect("valid");
-    assert_eq!(of_file.cluster.engine, Engine::File);
+    for (more, has_token, engine) in [
+        ("", true, Engine::Gossip),
+        ("", false, Engine::File),
+        ("[cluster.file]\npath = \"/c.toml\"", true, Engine::File),
+        ("[cluster]\nengine = \"file\"", true, Engine::File),
+    ] {
+        let config = Config::parse_with(&format!("[node]\nunderlay = \"eth0\"\n{more}"), "host", has_token);
+        assert_eq!(config.expect("valid").cluster.engine, engine, "{more}");
+    }
 }
 
 #[test]
