@@ -1,6 +1,6 @@
 //! `overlay swarm`.
 
-use std::process::ExitCode;
+use std::{path::Path, process::ExitCode};
 
 use anyhow::Result;
 use overlay_docker::install::{self, Action, NodeResult, Outcome};
@@ -10,6 +10,7 @@ use super::{
     args::{Rollout, Swarm},
     commands::exit_code,
     output::{print_error, render},
+    secret,
     table::table,
 };
 use crate::docker::HOST_OPS;
@@ -20,6 +21,7 @@ pub(super) async fn run(paths: &Paths, command: &Swarm) -> Result<(String, ExitC
         Swarm::Upgrade(rollout) => (Action::Upgrade, rollout),
         Swarm::Uninstall(rollout) => (Action::Uninstall, rollout),
     };
+    let options = &options.clone().with_token(|| secret::read_token(Path::new("-")))?;
     if options.local {
         let message = install::on_this_node(paths, HOST_OPS, action, options).await?;
         return Ok((render(*output, &message, |message| format!("{message}\n"))?, ExitCode::SUCCESS));

@@ -48,14 +48,14 @@ fn check_and_status_name_the_key_that_autolock_needs() -> Result<()> {
     let (manager, worker) = (lab.manager()?, lab.engine(1)?);
     manager.docker(&["swarm", "init", "--autolock", "--advertise-addr", &manager.address.to_string()])?;
     lab.join(1)?;
-    prints(manager, "check", &["node h2", "FAILED", "autolock", "KEY=TOKEN"])?;
+    prints(manager, "check", &["node h2", "FAILED", "autolock", "KEY=-"])?;
     for command in ["status", "check"] {
         let printed = prints(worker, command, &["autolock", "KEY="])?;
         ensure!(!printed.contains("`overlay agent`") && !printed.contains("4789"), "{printed}");
     }
-    let key = format!("KEY={}", manager.run(&[&binary()?, "cluster", "token"])?);
+    std::fs::write(worker.path("/run/token"), manager.run(&[&binary()?, "cluster", "token"])?)?;
     worker.docker(&["plugin", "disable", "--force", &lab.driver])?;
-    worker.docker(&["plugin", "set", &lab.driver, &key])?;
+    worker.docker(&["plugin", "set", &lab.driver, "KEY=/run/token"])?;
     worker.docker(&["plugin", "enable", &lab.driver])?;
     prints(manager, "check", &["path to h2", "exit code 0"]).map(drop)
 }

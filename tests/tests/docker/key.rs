@@ -53,7 +53,10 @@ fn worker_of_a_locked_swarm(lab: &DockerLab) -> Result<()> {
     wait_logged(
         lab,
         1,
-        &["the manager 10.77.0.1", "check its log, or set the key: docker plugin set PLUGIN KEY=TOKEN"],
+        &[
+            "the manager 10.77.0.1",
+            "check its log, or set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN",
+        ],
     )?;
     wait_logged(lab, 0, &["is encrypted, because the swarm locks its managers (autolock)"])?;
     ensure!(!lab.engine(1)?.path(KEYS).exists(), "a locked manager handed out the key");

@@ -157,6 +157,31 @@ fn readme_stack(lab: &DockerLab) -> Result<()> {
 }
 
 #[test]
+fn the_installer_shows_the_token_to_nobody() -> Result<()> {
+    let lab = DockerLab::up(&LabOptions { swarm: false, ..options("token", 2)? })?;
+    let (_registries, manager, late) = (registries(&lab, false)?, lab.manager()?, lab.engine(1)?);
+    // Under autolock, a worker can get the key only from its setting.
+    manager.docker(&["swarm", "init", "--autolock", "--advertise-addr", &manager.address.to_string()])?;
+    let install = swarm_command("install")?;
+    sh(manager, &install)?;
+    sh(manager, &format!("{CLI} cluster token | {CLI} swarm install $REGISTRY --set KEY=-"))?;
+    // A later command keeps the token for the nodes that join.
+    sh(manager, &install)?;
+    lab.join(1)?;
+    until("the new node has the key", CONVERGE_TIMEOUT * 2, || late.run(&[CLI, "status"]))?;
+    let inspect = ["plugin", "inspect", "overlay:ebpf"];
+    let service = manager.docker(&["service", "inspect", "overlay-installer"])?;
+    for shown in [service, manager.docker(&inspect)?, late.docker(&inspect)?] {
+        ensure!(shown.contains("KEY=") && !shown.contains("overlay1."), "{shown}");
+    }
+    let mode = || late.run(&["stat", "-c", "%a", "/var/lib/docker/overlay-join-token"]);
+    ensure!(mode()? == "600");
+    sh(manager, &swarm_command("uninstall")?)?;
+    ensure!(mode().is_err() && manager.docker(&["secret", "ls", "--quiet"])?.is_empty());
+    Ok(())
+}
+
+#[test]
 fn the_installer_names_the_ports_to_open() -> Result<()> {
     let lab = DockerLab::up(&options("ports", 2)?)?;
     let (_registries, manager) = (registries(&lab, false)?, lab.manager()?);

@@ -15,7 +15,7 @@ pub(super) fn json() -> Value {
         "env": [
             {
                 "name": "KEY",
-                "description": "the join token of the cluster (overlay cluster token), needed if the swarm is autolocked",
+                "description": "the path of a file on this host with the join token (overlay cluster token), needed if the swarm is autolocked",
                 "settable": ["value"],
                 "value": ""
             },

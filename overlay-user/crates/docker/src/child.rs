@@ -76,7 +76,7 @@ async fn stop_requested(stop: &mut watch::Receiver<bool>) {
 
 fn spawn(paths: &Paths) -> std::io::Result<Child> {
     let mut agent = Command::new("/proc/self/exe");
-    agent.arg0("overlay").arg("agent");
+    agent.arg0("overlay").arg("agent").env_remove("KEY");
     agent.arg("--config").arg(&paths.config).arg("--run-dir").arg(&paths.run_dir);
     agent.arg("--state-dir").arg(&paths.state_dir).arg("--pin-dir").arg(&paths.pin_dir);
     agent.envs(find_engine::own_root().map(|root| (PLUGIN_ROOT_VARIABLE, root)));

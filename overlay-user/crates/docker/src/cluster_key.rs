@@ -10,6 +10,7 @@ use overlay_gossip::{
     bootstrap::{self, BootstrapError},
     transport::{JoinToken, MAX_SEEDS, TokenError},
 };
+use overlay_util::text_file;
 use tokio::{net::TcpListener, task::JoinHandle};
 
 use super::{
@@ -20,6 +21,8 @@ use super::{
 
 /// Timeout for fetching the key from one manager.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum size of a file with a token.
+const MAX_TOKEN_BYTES: u64 = 16 << 10;
 
 /// Why there is no key.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +30,9 @@ pub(super) enum KeyError {
     /// The configured token is invalid.
     #[error("KEY: {0}; set it as `overlay cluster token` prints it on a node that has the key")]
     Set(TokenError),
+    /// The configured file cannot be read.
+    #[error("KEY: {path}: {message}")]
+    File { path: String, message: String },
     /// This node cannot authenticate itself.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -68,7 +74,7 @@ pub(super) async fn obtain(
     state_dir: &Path,
 ) -> Result<NodeSettings, KeyError> {
     let (token, settings) = match configured {
-        Some(configured) => (configured.parse().map_err(KeyError::Set)?, NodeSettings::default()),
+        Some(configured) => (configured_token(configured)?, NodeSettings::default()),
         None => {
             let Grant { token, name, port } = from_swarm(engine, member, gossip_port).await?;
             (token, NodeSettings { name: Some(name), port })
@@ -76,6 +82,19 @@ pub(super) async fn obtain(
     };
     bootstrap::accept_swarm_token(state_dir, &token)?;
     Ok(settings)
+}
+
+/// The setting `KEY` is the path of a file with the token, or the token itself.
+fn configured_token(setting: &str) -> Result<JoinToken, KeyError> {
+    if !setting.starts_with('/') {
+        tracing::warn!(
+            "`docker plugin inspect` shows the token in KEY; set KEY to the path of a file with it"
+        );
+        return setting.parse().map_err(KeyError::Set);
+    }
+    let text = text_file::read(Path::new(setting), MAX_TOKEN_BYTES);
+    let text = text.map_err(|message| KeyError::File { path: setting.to_owned(), message })?;
+    text.trim().parse().map_err(KeyError::Set)
 }
 
 /// Gets the key from the swarm's managers.

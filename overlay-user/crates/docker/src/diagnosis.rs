@@ -88,7 +88,7 @@ fn fault(has_plugin: bool, (port, gossip): (u16, Port), is_autolocked: bool) -> 
         _ if !has_plugin => "Docker reports no enabled plugin on it; run `overlay swarm install`".to_owned(),
         Port::Filtered => format!("its TCP port {port} does not respond; {ports}"),
         Port::Open | Port::Refused if is_autolocked => format!(
-            "it has not joined; under autolock, give it the key with `overlay swarm install --set KEY=TOKEN`, as \
+            "it has not joined; under autolock, give it the key with `overlay swarm install --set KEY=- < TOKEN`, as \
              `overlay cluster token` prints it, and open UDP {port}"
         ),
         Port::Open | Port::Refused => format!("it has not joined; {ports}, and see `overlay status` on it"),

@@ -10,6 +10,7 @@ mod node;
 mod ports;
 mod swarm;
 mod task;
+mod token;
 
 use std::fmt;
 
@@ -58,7 +59,7 @@ pub struct Options {
     /// The plugin's name on a node that does not have it [default: its name in this swarm, or overlay:ebpf]
     #[arg(long, value_name = "NAME:TAG", value_parser = alias)]
     alias: Option<String>,
-    /// A plugin setting, such as ENCRYPTED=true (repeatable)
+    /// A plugin setting, such as ENCRYPTED=true; KEY=- reads a join token from standard input (repeatable)
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = setting)]
     settings: Vec<String>,
     /// Let the nodes pull with the credentials that `docker login` has stored here
@@ -90,7 +91,7 @@ impl Options {
         let mut arguments =
             ["swarm", &action.to_string(), &self.registry, "--local", "--task"].map(str::to_owned).to_vec();
         arguments.push(format!("--alias={}", self.name()));
-        arguments.extend(self.settings.iter().map(|setting| format!("--set={setting}")));
+        arguments.extend(self.settings.iter().map(|setting| format!("--set={}", token::redacted(setting))));
         arguments.extend(self.with_registry_auth.then(|| "--with-registry-auth".to_owned()));
         arguments.extend(self.if_missing.then(|| "--if-missing".to_owned()));
         arguments

@@ -15,7 +15,7 @@ pub(super) const FILE: &str = "plugin-config";
 /// The settings of the managed plugin: `docker plugin set NAME:TAG KEY=...`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct PluginSettings {
-    /// Join token of the cluster, if no manager can provide the key
+    /// Path of a file with the cluster's join token, or the token, if no manager can provide the key
     #[arg(long, env = "KEY", hide_env_values = true)]
     key: Option<String>,
     /// Name of this node in the cluster; by default the host name
@@ -39,7 +39,7 @@ pub struct PluginSettings {
 struct Switch(Option<bool>);
 
 impl PluginSettings {
-    /// The join token, if set. The engine passes unset settings as empty strings.
+    /// The join token or the path of its file, if set. The engine passes unset settings as empty strings.
     pub fn key(&self) -> Option<&str> {
         self.key.as_deref().map(str::trim).filter(|key| !key.is_empty())
     }

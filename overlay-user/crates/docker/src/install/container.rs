@@ -8,6 +8,7 @@ use super::{
     Action, CAPABILITIES, Options,
     api::{Engine, text},
     task::INSTALLER,
+    token,
 };
 
 /// Has the registry's credentials, because only a task can read a Swarm secret.
@@ -26,10 +27,11 @@ pub(super) async fn run(engine: &Engine, action: Action, options: &Options) -> R
     // An interrupted command leaves its container behind.
     let _absent = remove(engine, INSTALLER).await;
     let credentials = engine.registry_auth.as_ref().map(|auth| format!("{AUTH_VARIABLE}={auth}"));
+    let token = token::find(&options.settings).map(|token| format!("{}={token}", token::VARIABLE));
     let spec = json!({
         "Image": image,
         "Cmd": options.step_arguments(action),
-        "Env": credentials.as_slice(),
+        "Env": credentials.into_iter().chain(token).collect::<Vec<_>>(),
         "HostConfig": {
             "Mounts": [{ "Type": "bind", "Source": "/", "Target": "/host" }],
             "CapAdd": CAPABILITIES,

@@ -13,7 +13,7 @@ use overlay_api::{
     socket_path,
 };
 use overlay_model::{config::GOSSIP_PORT, paths::Paths};
-use overlay_util::dir_lock;
+use overlay_util::{dir_lock, files};
 use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -23,6 +23,7 @@ use super::{
     container::AUTH_VARIABLE,
     ports,
     task::AUTH_FILE,
+    token,
 };
 use crate::{HostOps, dirs, find_engine, remove_files};
 
@@ -112,9 +113,10 @@ impl Node<'_> {
             !is_plain_agent || (self.host.check_agent_stopped)(self.paths).is_ok(),
             "an agent runs on this host without the plugin; stop it, and run `overlay uninstall`"
         );
+        let settings = token::store(&self.options.settings, &self.data_root)?;
         let pull = format!("/plugins/pull?remote={}&name={}", segment(&self.options.plugin()), segment(name));
         self.engine.post(&pull, &privileges).await.context("cannot pull the plugin")?;
-        if let Err(error) = self.start(name).await {
+        if let Err(error) = self.start(name, &settings).await {
             // The state of an earlier installation may serve running containers.
             let undone =
                 if is_new { self.uninstall(Some(name)).await.map(drop) } else { self.remove(name).await };
@@ -129,7 +131,8 @@ impl Node<'_> {
     /// The programs keep forwarding while the plugin is disabled.
     async fn upgrade(&self, plugin: &Plugin) -> Result<String> {
         let (name, is_current) = (&plugin.name, self.is_current(plugin));
-        if is_current && plugin.is_enabled && self.has_settings(name).await? {
+        let settings = token::store(&self.options.settings, &self.data_root)?;
+        if is_current && plugin.is_enabled && self.has_settings(name, &settings).await? {
             self.wait_for_agent().await?;
             return Ok(format!("{name} is {VERSION} already"));
         }
@@ -144,20 +147,20 @@ impl Node<'_> {
             }
             return Err(error);
         }
-        self.start(name).await?;
+        self.start(name, &settings).await?;
         Ok(if is_current { format!("restarted {name}") } else { format!("upgraded {name} to {VERSION}") })
     }
 
-    async fn has_settings(&self, name: &str) -> Result<bool> {
+    async fn has_settings(&self, name: &str, settings: &[String]) -> Result<bool> {
         let plugin = self.engine.get(&format!("/plugins/{name}/json")).await?;
         let is_set =
             |setting: &String| super::api::items(&plugin["Settings"]["Env"]).any(|set| set == setting);
-        Ok(self.options.settings.iter().all(is_set))
+        Ok(settings.iter().all(is_set))
     }
 
-    async fn start(&self, name: &str) -> Result<()> {
-        if !self.options.settings.is_empty() {
-            self.call(name, "set", &json!(self.options.settings)).await?;
+    async fn start(&self, name: &str, settings: &[String]) -> Result<()> {
+        if !settings.is_empty() {
+            self.call(name, "set", &json!(settings)).await?;
         }
         let enabled = self.call(name, "enable?timeout=30", &Value::Null).await;
         enabled.map_err(|error| {
@@ -198,6 +201,7 @@ impl Node<'_> {
         if let Some(name) = name {
             self.remove(name).await?;
         }
+        files::remove(&token::file(&self.data_root))?;
         if let Some(paths) = self.dirs() {
             let uninstall = self.host.uninstall;
             spawn_blocking(move || uninstall(&paths).and_then(|()| Ok(remove_files(&paths.state_dir)?)))

@@ -10,6 +10,7 @@ use super::{
     api::{Engine, items, stored_credentials, text},
     container, drained,
     task::{INSTALLER, Tasks, installer_values},
+    token,
 };
 
 /// How many nodes are installed or uninstalled at a time.
@@ -37,9 +38,9 @@ pub async fn run(action: Action, options: &Options, progress: &dyn Fn(&str)) -> 
         // Nodes that join later pull it, even if no node does now.
         engine.plugin_privileges(&options.plugin()).await?;
     }
-    let tasks = Tasks::new(&engine, &options).await?;
     // Nodes that join later get the settings of earlier commands too.
     let settings = merged(installer_values(&engine, "--set").await?, &options.settings);
+    let tasks = Tasks::new(&engine, &options, token::find(&settings)).await?;
     if action == Action::Uninstall {
         tasks.remove(INSTALLER).await?;
     }

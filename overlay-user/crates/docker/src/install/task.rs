@@ -11,12 +11,13 @@ use tokio::time::sleep;
 use super::{
     Action, CAPABILITIES, Options,
     api::{Engine, items, text},
+    token,
 };
 
-/// The global service that installs the plugin on nodes that join later. It is also the name of the secret with the
-/// registry's credentials, and the prefix of the services for single nodes.
+/// The global service that installs the plugin on nodes that join later. It is also the prefix of our secrets, and of
+/// the services for single nodes.
 pub(super) const INSTALLER: &str = "overlay-installer";
-/// Where a task finds that secret.
+/// Where a task finds the registry's credentials.
 pub(super) const AUTH_FILE: &str = "/run/secrets/registry-auth";
 /// How long a task may take, including its pulls.
 const TIMEOUT: Duration = Duration::from_mins(10);
@@ -27,24 +28,25 @@ const NANOSECONDS_PER_MINUTE: u64 = 60_000_000_000;
 pub(super) struct Tasks<'a> {
     engine: &'a Engine,
     options: &'a Options,
-    /// The reference to the secret, if there are credentials.
-    secret: Option<Value>,
+    /// The references to the secrets with the registry's credentials and the join token.
+    secrets: Vec<Value>,
 }
 
 impl<'a> Tasks<'a> {
-    pub(super) async fn new(engine: &'a Engine, options: &'a Options) -> Result<Self> {
-        let Some(auth) = &engine.registry_auth else { return Ok(Self { engine, options, secret: None }) };
-        // The secret of an earlier command may be in use, and cannot be changed.
-        let name = format!("{INSTALLER}-{}", std::time::UNIX_EPOCH.elapsed()?.as_millis());
-        let spec =
-            json!({ "Name": name, "Labels": { INSTALLER: "" }, "Data": BASE64.encode(auth.as_bytes()) });
-        let id = engine.post("/secrets/create", &spec).await?["ID"].take();
-        let file = json!({ "Name": AUTH_FILE, "UID": "0", "GID": "0", "Mode": 0o400 });
-        Ok(Self {
-            engine,
-            options,
-            secret: Some(json!({ "SecretID": id, "SecretName": name, "File": file })),
-        })
+    /// Without a `token`, the tasks get that of the global service, if it has one.
+    pub(super) async fn new(engine: &'a Engine, options: &'a Options, token: Option<&str>) -> Result<Self> {
+        let mut secrets = Vec::new();
+        if let Some(auth) = &engine.registry_auth {
+            secrets.push(create_secret(engine, AUTH_FILE, auth).await?);
+        }
+        if let Some(token) = token {
+            secrets.push(create_secret(engine, token::SECRET_FILE, token).await?);
+        } else {
+            let installer = installer_spec(engine).await?;
+            let has_token = |secret: &&Value| secret["File"]["Name"] == token::SECRET_FILE;
+            secrets.extend(items(&installer["Secrets"]).find(has_token).cloned());
+        }
+        Ok(Self { engine, options, secrets })
     }
 
     /// Runs the step on one node, and returns its last line.
@@ -79,7 +81,7 @@ impl<'a> Tasks<'a> {
         Ok(())
     }
 
-    /// Removes our secrets. The engine refuses to remove the one that the global service uses.
+    /// Removes our secrets. The engine refuses to remove those that the global service uses.
     pub(super) async fn remove_unused_secrets(&self) -> Result<()> {
         let secrets = self.engine.get(&format!("/secrets?{}", filter("label", INSTALLER))).await?;
         for secret in items(&secrets) {
@@ -100,7 +102,7 @@ impl<'a> Tasks<'a> {
                     "CapabilityAdd": CAPABILITIES,
                     // A confined container may not use Docker's socket.
                     "Privileges": { "SELinuxContext": { "Disable": true } },
-                    "Secrets": self.secret.as_slice(),
+                    "Secrets": self.secrets,
                 },
                 "Networks": [{ "Target": "host" }],
                 "Placement": { "Constraints": [constraint] },
@@ -131,6 +133,22 @@ impl<'a> Tasks<'a> {
     }
 }
 
+/// Creates a secret, and returns the reference that mounts it at `path`.
+async fn create_secret(engine: &Engine, path: &str, content: &str) -> Result<Value> {
+    // The secret of an earlier command may be in use, and cannot be changed.
+    let name = format!("{INSTALLER}-{}", std::time::UNIX_EPOCH.elapsed()?.as_micros());
+    let spec =
+        json!({ "Name": name, "Labels": { INSTALLER: "" }, "Data": BASE64.encode(content.as_bytes()) });
+    let id = engine.post("/secrets/create", &spec).await?["ID"].take();
+    let file = json!({ "Name": path, "UID": "0", "GID": "0", "Mode": 0o400 });
+    Ok(json!({ "SecretID": id, "SecretName": name, "File": file }))
+}
+
+/// The container specification of the global service; null if there is none.
+async fn installer_spec(engine: &Engine) -> Result<Value> {
+    Ok(service(engine, INSTALLER).await?.unwrap_or_default()["Spec"]["TaskTemplate"]["ContainerSpec"].take())
+}
+
 /// The service with exactly this name.
 async fn service(engine: &Engine, name: &str) -> Result<Option<Value>> {
     let services = engine.get(&format!("/services?{}", filter("name", name))).await?;
@@ -139,8 +157,8 @@ async fn service(engine: &Engine, name: &str) -> Result<Option<Value>> {
 
 /// The values of a flag, such as `--set`, with which the global service installs.
 pub(super) async fn installer_values(engine: &Engine, flag: &str) -> Result<Vec<String>> {
-    let service = service(engine, INSTALLER).await?.unwrap_or_default();
-    let arguments = items(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"]);
+    let installer = installer_spec(engine).await?;
+    let arguments = items(&installer["Args"]);
     let values = arguments.filter_map(|argument| text(argument).strip_prefix(flag)?.strip_prefix('='));
     Ok(values.map(str::to_owned).collect())
 }

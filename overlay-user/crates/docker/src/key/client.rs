@@ -26,7 +26,7 @@ pub(crate) struct Manager {
 pub(crate) enum FetchError {
     /// The connection failed.
     #[error(
-        "no connection to the manager {addr} for the key ({error}); open TCP port {} between the hosts, or set the key: docker plugin set PLUGIN KEY=TOKEN",
+        "no connection to the manager {addr} for the key ({error}); open TCP port {} between the hosts, or set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN",
         addr.port()
     )]
     Unreachable {
@@ -37,7 +37,7 @@ pub(crate) enum FetchError {
     },
     /// The exchange timed out.
     #[error(
-        "the manager {addr} gave no key within {} s; open TCP port {} between the hosts, or set the key: docker plugin set PLUGIN KEY=TOKEN",
+        "the manager {addr} gave no key within {} s; open TCP port {} between the hosts, or set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN",
         limit.as_secs_f32(),
         addr.port()
     )]
@@ -49,7 +49,7 @@ pub(crate) enum FetchError {
     },
     /// The peer is not a manager of our swarm.
     #[error(
-        "{addr} did not authenticate as a manager of this swarm ({error}); check what listens on that port, or set the key: docker plugin set PLUGIN KEY=TOKEN"
+        "{addr} did not authenticate as a manager of this swarm ({error}); check what listens on that port, or set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN"
     )]
     NotManager {
         /// The peer's address.
@@ -59,7 +59,7 @@ pub(crate) enum FetchError {
     },
     /// The peer has a manager certificate of our swarm, but is not the node that the engine lists at that address.
     #[error(
-        "{addr} did not authenticate as the manager {node_id}; check what listens on that port, or set the key: docker plugin set PLUGIN KEY=TOKEN"
+        "{addr} did not authenticate as the manager {node_id}; check what listens on that port, or set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN"
     )]
     OtherNode {
         /// The peer's address.
@@ -87,7 +87,7 @@ pub(crate) enum FetchError {
     },
     /// The response is invalid.
     #[error(
-        "the manager {addr} sent an invalid response ({what}); check its log, or set the key: docker plugin set PLUGIN KEY=TOKEN"
+        "the manager {addr} sent an invalid response ({what}); check its log, or set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN"
     )]
     BadResponse {
         /// The manager.

@@ -20,16 +20,16 @@ const SECRET_LENGTH: usize = 25;
 pub(crate) enum DeriveError {
     /// The join token has an unexpected format. It is never printed, since it may be almost valid.
     #[error(
-        "the engine's manager join token is not of the form SWMTKN-1-DIGEST-SECRET; set the key: docker plugin set PLUGIN KEY=TOKEN"
+        "the engine's manager join token is not of the form SWMTKN-1-DIGEST-SECRET; set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN"
     )]
     Token,
     /// The cluster ID has an unexpected format.
     #[error(
-        "the engine's id of the swarm is not 25 letters and digits; set the key: docker plugin set PLUGIN KEY=TOKEN"
+        "the engine's id of the swarm is not 25 letters and digits; set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN"
     )]
     Cluster,
     /// HKDF failed.
-    #[error("no key can be derived; set the key: docker plugin set PLUGIN KEY=TOKEN")]
+    #[error("no key can be derived; set the key: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN")]
     Hkdf,
 }
 

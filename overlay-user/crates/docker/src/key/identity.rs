@@ -50,7 +50,7 @@ pub(crate) enum IdentityError {
     },
     /// The private key is encrypted: managers of a swarm with `--autolock`; workers never.
     #[error(
-        "{} is encrypted, because the swarm locks its managers (autolock); set the key on each node: docker plugin set PLUGIN KEY=TOKEN",
+        "{} is encrypted, because the swarm locks its managers (autolock); set the key on each node: docker plugin set PLUGIN KEY=/PATH/TO/TOKEN",
         path.display()
     )]
     Encrypted {
