@@ -83,7 +83,7 @@ pub struct Entry {
 
 /// Runs the command in `args`, whose first element is the program name.
 pub fn run(args: impl IntoIterator<Item = OsString>, entry: &Entry) -> ExitCode {
-    match Cli::try_parse_from(args) {
+    match Cli::try_parse_from(args).and_then(Cli::finish) {
         Ok(mut cli) => {
             docker_names::translate(&cli.paths, &mut cli.command);
             dispatch(&cli, entry)
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     fn parse(words: &[&str]) -> Result<Cli, clap::Error> {
-        Cli::try_parse_from(std::iter::once(&"overlay").chain(words))
+        Cli::try_parse_from(std::iter::once(&"overlay").chain(words)).and_then(Cli::finish)
     }
 
     #[test]

@@ -6,6 +6,7 @@ use anyhow::bail;
 use overlay_api::queue::DetachQueue;
 use overlay_host::{
     firewall,
+    forwarding::Family,
     netlink::{Host, anchor::Anchor, wireguard},
 };
 use overlay_model::{
@@ -29,6 +30,9 @@ pub fn remove(paths: &Paths) -> anyhow::Result<()> {
     };
     // Devices before programs, so that no port exists without its anti-spoofing checks.
     step("veths and neighbour entries".into(), remove_devices());
+    for family in Family::ALL {
+        step(format!("{family} forwarding"), family.set_forwarding(false).map_err(|e| e.to_string()));
+    }
     step("the nftables table `inet overlay`".into(), firewall::remove().map_err(|e| e.to_string()));
     step(
         format!("pins in {}", paths.pin_dir.display()),

@@ -5,6 +5,7 @@ mod edit;
 mod endpoints;
 mod flows;
 mod label_ports;
+mod networks;
 mod peers;
 mod perf;
 mod policies;
@@ -15,7 +16,7 @@ mod traces;
 use std::{collections::BTreeMap, future::Future, path::Path, sync::Arc};
 
 use overlay_api::{
-    server::{ApiError, ApiResult, Control, Edit, Edited},
+    server::{ApiError, ApiResult, Control, Edit, EditOptions, Edited},
     types::{
         Accepted, Change, ConnectionList, ConnectionQuery, DropInfo, EndpointAdd, IpamFault, IpamInfo,
         KeyInfo, KeyInstall, KeyInstalled, LabelledEndpoint, Lease, Leased, NetworkInfo, NodeInfo, NodeKey,
@@ -100,15 +101,28 @@ fn only_match<T>(mut matches: impl Iterator<Item = T>, kind: &str, name: &str) -
 }
 
 impl Control for Handle {
-    async fn edit(&self, mut edit: Edit) -> ApiResult<Edited> {
-        self.admit(&mut edit).await?;
+    async fn edit(&self, edit: Edit) -> ApiResult<Edited> {
+        self.edit_with(edit, EditOptions::default()).await
+    }
+
+    async fn edit_with(&self, mut edit: Edit, options: EditOptions) -> ApiResult<Edited> {
+        self.admit(&mut edit, options).await?;
         let engine = self.engine().await;
         let Some(store) = engine.store() else {
             return Err(engine.refuse_edit(edit, self.agent.lock().await.state.cluster()));
         };
-        store.apply(edit.clone()).await?;
+        let before = if let Edit::UpdateNetwork(name, _) = &edit {
+            self.agent.lock().await.state.network(name).ok().cloned()
+        } else {
+            None
+        };
+        store.apply(edit.clone(), options).await?;
         self.apply_changes().await?;
-        self.edited(edit).await
+        let mut edited = self.edited(edit).await?;
+        if let (Some(before), Edited::Network(info)) = (before, &mut edited) {
+            networks::note_restarts(&self.agent.lock().await.state, &before, info);
+        }
+        Ok(edited)
     }
 
     async fn status(&self) -> ApiResult<Status> {

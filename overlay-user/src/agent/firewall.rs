@@ -14,7 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_common::DropReason;
 use overlay_host::{
-    firewall::{self, FirewallError, FirewallPrograms, Interface, RuleChange, Rules, Standby, Translation},
+    firewall::{
+        self, FirewallError, FirewallPrograms, Interface, NoTransit, RuleChange, Rules, Standby, Translation,
+    },
+    forwarding::Family,
     netlink::sysctl,
 };
 use overlay_model::{
@@ -50,6 +53,8 @@ pub(super) struct Firewall {
     /// The nftables generation at which the table was last found to match `applied`.
     verified_generation: Option<u32>,
     standby: Standby,
+    /// The families that the host forwards only for us, as of the last `ensure`.
+    no_transit: Vec<NoTransit>,
     programs: FirewallPrograms,
     monitor: ForwardMonitor,
     /// The nftables generation at the last `check_forwarded`.
@@ -72,6 +77,7 @@ impl Firewall {
             translations: BTreeSet::new(),
             verified_generation: None,
             standby: Standby::default(),
+            no_transit: Vec::new(),
             programs: FirewallPrograms::default(),
             monitor: ForwardMonitor::default(),
             monitored_generation: None,
@@ -108,7 +114,9 @@ impl Firewall {
 
     /// Whether the desired rules or ports changed since the last `ensure`.
     pub(super) fn is_outdated(&self, state: &State, bindings: &Bindings) -> bool {
-        self.ports.has_new(state) || self.applied.as_ref() != Some(&self.desired_rules(state, bindings))
+        self.ports.has_new(state)
+            || !self.no_transit.iter().map(|guard| guard.family).eq(forwarding::own_families(state, bindings))
+            || self.applied.as_ref() != Some(&self.desired_rules(state, bindings))
     }
 
     /// Whether there are rules, and the ruleset has changed since they were last verified.
@@ -134,6 +142,10 @@ impl Firewall {
             return false;
         }
         self.ports.sync(self.applied.is_none(), state, bindings, health);
+        // Our forwarding is on only while the table restricts it.
+        let own = forwarding::own_families(state, bindings);
+        forwarding::switch(Family::ALL.into_iter().filter(|family| !own.contains(family)), false);
+        self.no_transit = own.iter().copied().map(NoTransit::read).collect();
         let rules = self.desired_rules(state, bindings);
         let is_unchanged = self.applied.as_ref() == Some(&rules);
         if is_unchanged && rules == Rules::default() {
@@ -152,6 +164,7 @@ impl Firewall {
             findings.repaired("filter", "table inet overlay: altered".to_owned());
         }
         let is_installed = result.is_ok();
+        forwarding::switch(own, is_installed);
         if is_installed {
             set_route_localnet(&rules, true);
         }

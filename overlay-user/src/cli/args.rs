@@ -31,7 +31,7 @@ pub(super) use self::{
     swarm::{Rollout, Swarm},
 };
 use crate::agent::AgentArgs;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum, error::ErrorKind};
 use overlay_api::types::Table;
 use overlay_model::paths::Paths;
 use std::path::PathBuf;
@@ -45,6 +45,19 @@ pub(super) struct Cli {
     pub(super) paths: Paths,
     #[command(subcommand)]
     pub(super) command: Command,
+}
+
+impl Cli {
+    /// Applies the rules that involve the values of several arguments.
+    pub(super) fn finish(mut self) -> Result<Self, clap::Error> {
+        let invalid = |message: &str| clap::Error::raw(ErrorKind::ArgumentConflict, message);
+        if let Command::Network(Network::Create(create)) = &self.command {
+            create.check().map_err(invalid)?;
+        } else if let Command::Explain(explain) = &mut self.command {
+            explain.split_port().map_err(|message| invalid(&message))?;
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -102,7 +115,7 @@ pub(super) enum Command {
     Flows(Flows),
     /// Send a probe from a container, and name where and why it stops (exit code 0 if it gets a reply)
     #[command(
-        after_help = "Example: overlay explain web db 5432\n         overlay explain web example.org 443\n         overlay explain 203.0.113.9 web 8080\n         overlay explain --kubernetes shop/web shop/db 5432"
+        after_help = "Example: overlay explain web db 5432\n         overlay explain web example.org:443\n         overlay explain 203.0.113.9 web 8080\n         overlay explain --kubernetes shop/web shop/db 5432"
     )]
     Explain(Explain),
     /// Check this host, or the cluster if the agent runs (exit code 0 if nothing fails)

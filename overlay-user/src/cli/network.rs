@@ -3,6 +3,7 @@
 use anyhow::Result;
 use overlay_api::{
     client::{Client, TIMEOUT},
+    server::EditOptions,
     types::{self, NetworkInfo},
 };
 
@@ -17,11 +18,13 @@ const NETWORKS: &str = "/v1/networks";
 pub(super) async fn run(client: &Client, command: &Network) -> Result<String> {
     match command {
         Network::Create(args) => {
-            let created: NetworkInfo = client.post(NETWORKS, &create(args), &[], TIMEOUT).await?;
+            let path = EditOptions::forwarding(args.publish).append_to(NETWORKS);
+            let created: NetworkInfo = client.post(&path, &create(args), &[], TIMEOUT).await?;
             render(args.output, &created, output::network)
         }
         Network::Update(args) => {
-            resource::update(client, NETWORKS, &args.named, &update(args), output::network).await
+            let options = EditOptions::forwarding(args.publish);
+            resource::update(client, NETWORKS, &args.named, &update(args), options, output::network).await
         }
         Network::List(output) => resource::list(client, NETWORKS, *output, output::networks).await,
         Network::Show(named) => resource::show(client, NETWORKS, named, output::network).await,
@@ -38,11 +41,11 @@ fn create(args: &NetworkCreate) -> types::NetworkCreate {
         mtu: args.mtu,
         encrypted: args.encrypted,
         routing: args.routing,
-        internal: args.internal,
-        host: args.host,
-        egress: args.egress,
-        dns: args.dns,
-        no_multicast: args.no_multicast,
+        internal: args.internal.unwrap_or_default(),
+        host: args.host.unwrap_or_default(),
+        egress: args.egress.unwrap_or_default(),
+        dns: args.dns.unwrap_or_default(),
+        no_multicast: args.no_multicast || args.multicast == Some(false),
         ..types::NetworkCreate::default()
     }
 }

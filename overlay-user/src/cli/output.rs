@@ -60,6 +60,7 @@ pub(super) fn network(network: &NetworkInfo) -> String {
         ("internal", yes_no(network.internal)),
         ("host", yes_no(network.host)),
         ("egress", yes_no(network.egress)),
+        ("publish", yes_no(network.publish)),
         ("dns", yes_no(network.dns)),
         ("multicast", yes_no(network.multicast)),
         ("label", text(network.label.as_ref())),

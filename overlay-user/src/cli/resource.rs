@@ -1,7 +1,10 @@
 //! List, show, update and delete, which work the same way for every collection of the API.
 
 use anyhow::{Result, ensure};
-use overlay_api::client::{Client, ClientError, segment};
+use overlay_api::{
+    client::{Client, ClientError, segment},
+    server::EditOptions,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -62,10 +65,15 @@ pub(super) async fn update<T: DeserializeOwned + Serialize, U: Default + Partial
     collection: &str,
     Named { name, output }: &Named,
     update: &U,
+    options: EditOptions,
     to_text: fn(&T) -> String,
 ) -> Result<String> {
-    ensure!(*update != U::default(), "no change was given; see --help for the flags");
-    let item: T = client.patch(&format!("{collection}/{}", segment(name)), update).await?;
+    ensure!(
+        *update != U::default() || options != EditOptions::default(),
+        "no change was given; see --help for the flags"
+    );
+    let item: T =
+        client.patch(&options.append_to(&format!("{collection}/{}", segment(name))), update).await?;
     render(*output, &item, to_text)
 }
 

@@ -5,6 +5,7 @@ use std::slice;
 use anyhow::Result;
 use overlay_api::{
     client::{Client, TIMEOUT},
+    server::EditOptions,
     types::{RouteCreate, RouteInfo},
 };
 
@@ -17,9 +18,10 @@ use super::{
 
 pub(super) async fn run(client: &Client, command: &Route) -> Result<String> {
     match command {
-        Route::Add(Pair { one, other, output }) => {
+        Route::Add { pair: Pair { one, other, output }, replace } => {
             let create = RouteCreate { networks: [one.clone(), other.clone()] };
-            let created: RouteInfo = client.post("/v1/routes", &create, &[], TIMEOUT).await?;
+            let path = EditOptions::replace(*replace).append_to("/v1/routes");
+            let created: RouteInfo = client.post(&path, &create, &[], TIMEOUT).await?;
             render(*output, &created, |created| routes(slice::from_ref(created)))
         }
         Route::List(output) => resource::list(client, "/v1/routes", *output, routes).await,

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use overlay_api::{
     client::{ATTACH_TIMEOUT, Client, segment},
+    server::EditOptions,
     types::{self, BackendState, PortInfo, PublishedInfo, ServiceCreate, ServiceInfo},
 };
 
@@ -17,7 +18,17 @@ use super::{
 
 pub(super) async fn run(client: &Client, command: &Service) -> Result<String> {
     match command {
-        Service::Add(ServiceAdd { name, network, vips, ports, endpoints, label, selectors, output }) => {
+        Service::Add(ServiceAdd {
+            name,
+            network,
+            vips,
+            ports,
+            endpoints,
+            label,
+            selectors,
+            replace,
+            output,
+        }) => {
             let create = ServiceCreate {
                 network: network.clone(),
                 name: name.clone(),
@@ -28,12 +39,21 @@ pub(super) async fn run(client: &Client, command: &Service) -> Result<String> {
                 selectors: selectors.clone(),
                 managed: false,
             };
+            let path = EditOptions::replace(*replace).append_to("/v1/services");
             // The agent may have to lease an address first.
-            let created: ServiceInfo = client.post("/v1/services", &create, &[], ATTACH_TIMEOUT).await?;
+            let created: ServiceInfo = client.post(&path, &create, &[], ATTACH_TIMEOUT).await?;
             render(*output, &created, service)
         }
         Service::Update(args) => {
-            resource::update(client, "/v1/services", &args.named, &update(args), service).await
+            resource::update(
+                client,
+                "/v1/services",
+                &args.named,
+                &update(args),
+                EditOptions::default(),
+                service,
+            )
+            .await
         }
         Service::List(output) => resource::list(client, "/v1/services", *output, services).await,
         Service::Show(named) => {

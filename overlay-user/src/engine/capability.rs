@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use overlay_api::{
-    server::{ApiResult, Edit},
+    server::{ApiResult, Edit, EditOptions},
     types::{IpamFault, IpamInfo, KeyInfo, KeyInstall, KeyInstalled, Lease, Leased, PolicyInfo, Reserve},
 };
 use overlay_model::cluster::{EndpointId, EndpointRequest, Network, ServiceId};
@@ -54,7 +54,7 @@ impl Feature {
 pub(crate) trait Store: Sync {
     /// Validates and stores an edit whose names the agent has resolved. The agent sees the result in
     /// [`Engine::changes`](super::Engine::changes).
-    async fn apply(&self, edit: Edit) -> ApiResult<()>;
+    async fn apply(&self, edit: Edit, options: EditOptions) -> ApiResult<()>;
 
     /// The objects that are stored but not in effect.
     async fn rejected(&self) -> Rejected;

@@ -15,7 +15,9 @@ use overlay_model::cluster::{
     ServicePort, check_name, error::MembershipError as EditError, network_block, parse_allowed_ip,
 };
 
-pub(crate) use self::service::{new_service, parse_service_id, service, service_edit, service_id};
+pub(crate) use self::service::{
+    new_service, parse_service_id, replacement, service, service_edit, service_id,
+};
 
 /// Validates a new network before it goes to a store.
 pub(crate) fn check_network(create: &NetworkCreate) -> ApiResult<()> {
@@ -38,15 +40,6 @@ pub(crate) fn check_network(create: &NetworkCreate) -> ApiResult<()> {
     Ok(())
 }
 
-/// The first address of the first subnet of each IP family.
-pub(crate) fn first_addresses(subnets: &[IpNet]) -> impl Iterator<Item = IpAddr> {
-    let first = |is_v4| subnets.iter().find(|subnet| subnet.addr().is_ipv4() == is_v4);
-    [true, false]
-        .into_iter()
-        .filter_map(first)
-        .filter_map(|subnet| subnet.hosts().find(|ip| *ip != subnet.network()))
-}
-
 /// Checks a container's identity, and leaves out what does not fit.
 pub(crate) fn identity(identity: Option<Identity>) -> ApiResult<Option<Identity>> {
     identity.map(Identity::fitted).transpose().map_err(ApiError::invalid)
@@ -66,6 +59,7 @@ pub(crate) fn updated_network(network: &Network, update: NetworkUpdate) -> ApiRe
             network.vni
         )));
     }
+    let gains_egress = update.egress == Some(true) && !network.egress;
     Ok(NetworkCreate {
         name: name.clone(),
         vni: Some(network.vni.get()),
@@ -83,7 +77,7 @@ pub(crate) fn updated_network(network: &Network, update: NetworkUpdate) -> ApiRe
         endpoint_routes: network.endpoint_routes,
         policy: false,
         no_multicast: !update.multicast.unwrap_or(network.multicast),
-        reserves_gateway: !network.routed && !network.gateways.is_empty(),
+        reserves_gateway: !network.routed && !network.gateways.is_empty() && !gains_egress,
         dns: update.dns.unwrap_or(network.dns),
     })
 }
@@ -91,7 +85,9 @@ pub(crate) fn updated_network(network: &Network, update: NetworkUpdate) -> ApiRe
 /// Refuses a network without a subnet.
 pub(crate) fn check_has_subnets(create: &NetworkCreate) -> ApiResult<()> {
     if create.subnets.is_empty() {
-        return Err(ApiError::invalid("--subnet: a network needs a subnet; give one like 10.1.0.0/24"));
+        return Err(ApiError::invalid(
+            "--subnet: a network with --gateway needs a subnet; give one like 10.1.0.0/24",
+        ));
     }
     Ok(())
 }

@@ -175,7 +175,7 @@ fn refusals(site: &Site) -> Result<()> {
         (format!("{add} blue --alias a..b"), "DNS cannot carry"),
         (format!("{add} green --resolv-conf"), "has no DNS"),
         (format!("{add} blue --resolv-conf=/proc/none/resolv.conf"), "cannot write"),
-        ("network update bare --dns".to_owned(), "needs a gateway"),
+        ("network update bare --dns --no-gateway".to_owned(), "needs a gateway"),
         ("service add bad --network blue --select db".to_owned(), "selects no backends"),
     ] {
         let error = site.overlay(0, &line).err().with_context(|| format!("`{line}` succeeds"))?;

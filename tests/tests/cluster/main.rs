@@ -6,6 +6,7 @@
 mod busy;
 mod churn;
 mod death;
+mod defaults;
 mod dns;
 mod faults;
 mod flows;

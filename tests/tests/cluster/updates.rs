@@ -128,7 +128,7 @@ fn update_network(fleet: &Fleet) {
         assert_refused(host, &format!("network update blue {flags}"), reason);
     }
     ok(host, "network create red --subnet 10.3.0.0/24");
-    assert_refused(host, "network update red --egress", "needs a gateway");
+    assert_refused(host, "network update red --egress --no-gateway", "needs a gateway");
     let red = ok(host, "network update red --subnet 10.4.0.0/24 --gateway 10.4.0.1");
     assert_eq!(red["gateways"][0], "10.4.0.1", "control: a network without containers can change");
 }

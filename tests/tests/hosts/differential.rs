@@ -3,7 +3,7 @@
 //! What works with the kernel's device must work with overlay. What does not work must be a problem in `status`, and the
 //! printed remedy must cure it. A setup that works must be healthy.
 
-mod firewall;
+pub(crate) mod firewall;
 mod kernel;
 mod network;
 mod ours;

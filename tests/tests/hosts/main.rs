@@ -7,6 +7,7 @@ mod addresses;
 mod autoconf;
 mod differential;
 mod firewalls;
+mod forwarding;
 mod huge_files;
 mod leases;
 mod lost_hosts;

@@ -89,7 +89,8 @@ const CASES: &[(&str, i32, &[&str])] = &[
     ("network show none", REFUSED, &["\"none\"", "overlay network list"]),
     ("network delete none", REFUSED, &["\"none\""]),
     ("network delete blue", REFUSED, &["read-only", "remove it"]),
-    ("network create new --vni 50", REFUSED, &["--subnet: a network needs a subnet", "10.1.0.0/24"]),
+    ("network create new --gateway 10.9.0.1", REFUSED, &["with --gateway needs a subnet", "10.1.0.0/24"]),
+    ("network create new --publish", REFUSED, &["--publish needs the engine", "--egress"]),
     (
         "network create new --vni 42 --subnet 10.9.0.0/24",
         REFUSED,

@@ -4,7 +4,7 @@ use overlay_host::netns::NamespaceFds;
 
 use super::{
     deprecated,
-    edit::{Edit, Edited},
+    edit::{Edit, EditOptions, Edited},
     error::{ApiError, ApiResult},
     flows::FlowControl,
     policy::PolicyControl,
@@ -27,6 +27,15 @@ pub trait Control: RuntimeControl + PolicyControl + FlowControl + Clone + Send +
     /// Changes the cluster, and returns the changed object. The default calls the deprecated method of the verb.
     fn edit(&self, edit: Edit) -> impl Future<Output = ApiResult<Edited>> + Send {
         deprecated::edit_by_method(self, edit)
+    }
+    /// Like `edit`, for a request that may have options. The default refuses any.
+    fn edit_with(&self, edit: Edit, options: EditOptions) -> impl Future<Output = ApiResult<Edited>> + Send {
+        async move {
+            if options != EditOptions::default() {
+                return Err(ApiError::conflict("this agent supports neither --publish nor --replace"));
+            }
+            self.edit(edit).await
+        }
     }
     /// The node's status.
     fn status(&self) -> impl Future<Output = ApiResult<Status>> + Send;

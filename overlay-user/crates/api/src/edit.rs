@@ -1,6 +1,6 @@
 //! Changes to the cluster. One value goes from the handler through the agent to the engine's store.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::types::{
     EndpointLabels, LabelledEndpoint, NetworkCreate, NetworkHold, NetworkInfo, NetworkLabel, NetworkUpdate,
@@ -52,6 +52,38 @@ pub enum Edit {
     RestoreKeys(String),
     /// Removes an unresponsive node and frees its addresses.
     ForgetNode(String),
+}
+
+/// The query of a request that changes the cluster. Later options go here, because a released body gains no field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EditOptions {
+    /// Whether a network has `egress` and `publish`, and its hosts turn IP forwarding on for it.
+    pub forwarding: Option<bool>,
+    /// Whether a new service or route takes the place of an existing one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replace: bool,
+}
+
+impl EditOptions {
+    /// The options of a network.
+    pub fn forwarding(forwarding: Option<bool>) -> Self {
+        Self { forwarding, ..Self::default() }
+    }
+
+    /// The options of a service or a route.
+    pub fn replace(replace: bool) -> Self {
+        Self { replace, ..Self::default() }
+    }
+
+    /// Appends them to the path of a request.
+    pub fn append_to(self, path: &str) -> String {
+        match serde_urlencoded::to_string(self) {
+            Ok(query) if !query.is_empty() => format!("{path}?{query}"),
+            _ => path.to_owned(),
+        }
+    }
 }
 
 /// The object after an edit. It is serialized as the object alone.

@@ -1,6 +1,6 @@
 //! Request extractors.
 
-use super::{control::Control, error::ApiError};
+use super::{control::Control, edit::EditOptions, error::ApiError};
 use axum::{
     body::Bytes,
     extract::{FromRequest, FromRequestParts, Path, Request, rejection::BytesRejection},
@@ -32,6 +32,16 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
             Ok(Path(segment)) => Ok(Self(segment)),
             Err(error) => Err(ApiError::invalid(error.body_text())),
         }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for EditOptions {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        serde_urlencoded::from_str(parts.uri.query().unwrap_or_default()).map_err(|error| {
+            ApiError::invalid(format!("invalid query: {error}; write it like ?replace=true"))
+        })
     }
 }
 

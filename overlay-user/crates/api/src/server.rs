@@ -2,7 +2,7 @@
 
 pub use super::{
     control::Control,
-    edit::{Edit, Edited},
+    edit::{Edit, EditOptions, Edited},
     error::{ApiError, ApiResult},
 };
 

@@ -5,20 +5,22 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use overlay_common::hash::fnv1a;
 
-/// The 512 /20 subnets in 10.192.0.0/11.
-const POOL: Ipv4Addr = Ipv4Addr::new(10, 192, 0, 0);
-const POOL_SUBNETS: u32 = 512;
+/// Each pool's first address and number of subnets: 10.192.0.0/11, and for hosts that route all of that 172.16.0.0/16, which
+/// Docker's bridges do not use.
+const POOLS: [(Ipv4Addr, u32); 2] = [(Ipv4Addr::new(10, 192, 0, 0), 512), (Ipv4Addr::new(172, 16, 0, 0), 16)];
 const SUBNET_LENGTH: u8 = 20;
 
 /// An IPv4 subnet that overlaps none of the `taken` ones. The error message includes the remedy.
 pub fn free_subnet(name: &str, taken: &[IpNet]) -> Result<IpNet, &'static str> {
-    let mut candidates = (0..POOL_SUBNETS).map(|step| {
-        let offset = ((fnv1a(name.bytes()) as u32).wrapping_add(step) % POOL_SUBNETS) << (32 - SUBNET_LENGTH);
-        IpNet::new_assert(Ipv4Addr::from_bits(POOL.to_bits() + offset).into(), SUBNET_LENGTH)
+    let mut candidates = POOLS.into_iter().flat_map(|(first, count)| {
+        (0..count).map(move |step| {
+            let offset = ((fnv1a(name.bytes()) as u32).wrapping_add(step) % count) << (32 - SUBNET_LENGTH);
+            IpNet::new_assert(Ipv4Addr::from_bits(first.to_bits() + offset).into(), SUBNET_LENGTH)
+        })
     });
     candidates
         .find(|subnet| !taken.iter().any(|other| other.contains(subnet) || subnet.contains(other)))
-        .ok_or("the cluster's networks use all default subnets; give one with --subnet")
+        .ok_or("networks or routes use all default subnets; give one with --subnet")
 }
 
 /// A unique local IPv6 subnet: fd and 40 bits (RFC 4193 section 3.1).

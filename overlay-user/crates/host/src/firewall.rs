@@ -33,6 +33,7 @@ mod others;
 mod rule;
 mod standby;
 pub mod trace;
+mod transit;
 mod watch;
 
 #[cfg(feature = "decoders")]
@@ -50,6 +51,7 @@ pub use self::{
     mesh::RestrictedPort,
     others::{OtherFirewall, drops_input, other_firewalls},
     standby::Standby,
+    transit::NoTransit,
     watch::RulesetWatch,
 };
 #[doc(hidden)]
@@ -116,6 +118,8 @@ pub struct Interface {
     pub restricted_ports: Vec<RestrictedPort>,
     /// Whether the table reports its drops to a `DropLog`. That needs the modules `nft_log` and `nfnetlink_log`.
     pub logs_drops: bool,
+    /// The families that the host forwards only for our networks. It suffices that one interface has them.
+    pub no_transit: Vec<NoTransit>,
 }
 
 /// A DNAT rule from a host port to a container or service.

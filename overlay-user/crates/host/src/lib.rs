@@ -4,6 +4,7 @@
 pub mod counters;
 mod deprecated;
 pub mod firewall;
+pub mod forwarding;
 pub mod host_ports;
 pub mod ipv6;
 pub mod netlink;

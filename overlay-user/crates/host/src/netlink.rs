@@ -16,7 +16,7 @@ pub mod host_routes;
 pub mod links;
 pub mod lookup;
 mod neighbours;
-mod nics;
+pub(crate) mod nics;
 mod routes;
 pub mod shaping;
 pub mod socket;

@@ -329,6 +329,7 @@ impl View {
             host: true,
             egress: true,
             publish: false,
+            forwarding: false,
             endpoint_routes: false,
             routed: true,
             internal: false,

@@ -165,6 +165,8 @@ pub struct Network {
     pub egress: bool,
     /// Whether it serves Docker's published ports, and opens the host's firewall as Docker's own networks do.
     pub publish: bool,
+    /// Whether hosts turn IP forwarding on for it, and open its published ports on loopback too. It implies `publish`.
+    pub forwarding: bool,
     /// Whether hosts have routes only to their own containers and to published VIPs, so that other hosts may use the
     /// subnets too.
     pub endpoint_routes: bool,

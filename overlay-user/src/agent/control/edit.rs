@@ -4,17 +4,14 @@ use std::time::{Duration, Instant};
 
 use overlay_api::{
     policy::PolicyControl as _,
-    server::{ApiError, ApiResult, Control as _, Edit, Edited},
-    types::{NetworkCreate, NetworkUpdate, PublishedCreate, PublishedInfo, RouteCreate},
+    server::{ApiError, ApiResult, Control as _, Edit, EditOptions, Edited},
+    types::{NetworkCreate, PublishedCreate, PublishedInfo, RouteCreate},
 };
 use overlay_model::cluster::{Route, error::MembershipError as EditError};
 use tokio::time::sleep;
 
-use super::Handle;
-use crate::{
-    agent::{Agent, firewall::check_forwarding, underlay::check_vni},
-    engine::request,
-};
+use super::{Handle, networks};
+use crate::engine::request;
 
 /// How long a request waits for a new published port to work on this host.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(4);
@@ -22,16 +19,22 @@ const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Handle {
     /// Replaces labels and short names with the keys of the store, and refuses what this host cannot provide.
-    pub(super) async fn admit(&self, edit: &mut Edit) -> ApiResult<()> {
+    pub(super) async fn admit(&self, edit: &mut Edit, options: EditOptions) -> ApiResult<()> {
         match edit {
-            Edit::CreateNetwork(create) => admit_network(&*self.agent.lock().await, create)?,
+            Edit::CreateNetwork(create) => networks::admit(&*self.agent.lock().await, create, options)?,
             Edit::UpdateNetwork(name, update) => {
                 self.resolve_network(name).await?;
-                check_network_update(&*self.agent.lock().await, name, update.clone())?;
+                networks::admit_update(&*self.agent.lock().await, name, update, options)?;
             }
             Edit::DeleteNetwork(name) => self.resolve_network(name).await?,
             Edit::NameEndpoint(id, _) => *id = self.find_endpoint(id).await?.to_string(),
-            Edit::CreateService(create) => self.resolve_network(&mut create.network).await?,
+            Edit::CreateService(create) => {
+                self.resolve_network(&mut create.network).await?;
+                let id = request::service_id(create)?.to_string();
+                if options.replace && self.services().await?.iter().any(|service| service.id == id) {
+                    *edit = Edit::UpdateService(id, request::replacement(create.clone()));
+                }
+            }
             Edit::UpdateService(id, _) | Edit::DeleteService(id) => *id = self.service(id.clone()).await?.id,
             Edit::CreateRoute(create) => {
                 for name in &mut create.networks {
@@ -141,63 +144,4 @@ impl Handle {
             sleep(PUBLISH_POLL_INTERVAL).await;
         }
     }
-}
-
-/// Validates a new network against this host, and fills in this node's default for encryption.
-fn admit_network(agent: &Agent, create: &mut NetworkCreate) -> ApiResult<()> {
-    if create.dns && create.gateways.is_empty() {
-        create.gateways =
-            request::first_addresses(&request::subnets(create)?).map(|ip| ip.to_string()).collect();
-    }
-    if agent.engine.store().is_none() {
-        return Ok(());
-    }
-    request::check_network(create)?;
-    create.encrypted.get_or_insert(agent.encryption.is_default());
-    // The store decides about a network that already exists.
-    if agent.state.cluster().is_some_and(|cluster| cluster.networks.contains_key(&create.name)) {
-        return Ok(());
-    }
-    create.vni.map_or(Ok(()), |vni| check_vni(&create.name, vni, &agent.state))?;
-    check_routing(agent, create)?;
-    check_hosts(agent, create)
-}
-
-/// Validates a change of a network against this host.
-fn check_network_update(agent: &Agent, name: &str, update: NetworkUpdate) -> ApiResult<()> {
-    let network = agent.state.network(name).map_err(|error| ApiError::not_found(error.to_string()))?;
-    let wanted = request::updated_network(network, update)?;
-    if agent.engine.store().is_none() {
-        return Ok(());
-    }
-    request::check_network(&wanted)?;
-    check_routing(agent, &wanted)?;
-    // Check only what is new for the hosts. Published ports need them in the network too.
-    let mut added = wanted.clone();
-    added.egress &= !network.egress;
-    if let Some(cluster) = agent.state.cluster().filter(|cluster| cluster.has_hosts(network)) {
-        added.host = wanted.host || wanted.egress || cluster.is_published(name);
-        added.subnets.retain(|text| !text.parse().is_ok_and(|subnet| network.subnets.contains(&subnet)));
-    }
-    check_hosts(agent, &added)
-}
-
-/// Checks that a network can have its routing mode.
-fn check_routing(agent: &Agent, create: &NetworkCreate) -> ApiResult<()> {
-    create.routing.check_encryption(create.encrypted == Some(true)).map_err(ApiError::invalid)?;
-    if create.routing.is_direct() {
-        agent.state.check_direct(&create.name, &request::subnets(create)?).map_err(ApiError::conflict)?;
-    }
-    Ok(())
-}
-
-/// Checks that the hosts can provide what a network requires of them.
-fn check_hosts(agent: &Agent, create: &NetworkCreate) -> ApiResult<()> {
-    if create.host || create.egress {
-        agent.endpoints.check_all_hosts_can_join(&create.name, &request::subnets(create)?, &agent.state)?;
-    }
-    if create.egress {
-        check_forwarding(agent.state.node_name(), &request::gateways(create)?)?;
-    }
-    Ok(())
 }

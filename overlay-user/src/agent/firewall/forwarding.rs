@@ -1,4 +1,4 @@
-//! Checks the host's IP forwarding sysctls, which egress and published ports depend on.
+//! Sets and checks the host's IP forwarding sysctls, which egress and published ports depend on.
 
 use std::{
     fs::{self, File},
@@ -9,6 +9,7 @@ use std::{
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::{
     firewall::{Interface, Rules},
+    forwarding::{Family, Forwarding},
     ipv6,
 };
 use overlay_model::{
@@ -18,12 +19,45 @@ use overlay_model::{
 };
 use overlay_util::words::{list, quoted};
 
+use crate::agent::endpoints::Bindings;
+
 /// The address families that the kernel forwards.
 pub(super) fn enabled() -> EgressFamilies {
-    let is_on = |setting| fs::read_to_string(setting).is_ok_and(|value| value.trim() != "0");
-    EgressFamilies {
-        v4: is_on("/proc/sys/net/ipv4/ip_forward"),
-        v6: is_on("/proc/sys/net/ipv6/conf/all/forwarding"),
+    let [v4, v6] = Family::ALL.map(|family| family.forwarding() != Forwarding::Off);
+    EgressFamilies { v4, v6 }
+}
+
+/// Whether a network needs the host to forward a family.
+fn needs(network: &Network, is_v4: bool, state: &State) -> bool {
+    (network.egress || state.is_published(&network.name))
+        && network.gateways.iter().any(|ip| ip.is_ipv4() == is_v4)
+}
+
+/// The families that the host is to forward only for our networks. It takes `--publish` to turn one on, which then stays on
+/// while any network needs it.
+pub(super) fn own_families(state: &State, bindings: &Bindings) -> Vec<Family> {
+    let is_own = |family: &Family| {
+        let joined = bindings.of_host().filter_map(|(id, _)| {
+            let cluster = state.cluster().filter(|cluster| cluster.endpoints.contains_key(id))?;
+            cluster.networks.get(id.network())
+        });
+        let mut needing = joined.filter(|network| needs(network, *family == Family::V4, state)).peekable();
+        needing.peek().is_some()
+            && match family.forwarding() {
+                Forwarding::Off => needing.any(|network| network.forwarding),
+                Forwarding::Ours => true,
+                Forwarding::Foreign => false,
+            }
+    };
+    Family::ALL.into_iter().filter(is_own).collect()
+}
+
+/// Turns our forwarding of some families on or off. `problem` reports one that stays off.
+pub(super) fn switch(families: impl IntoIterator<Item = Family>, is_on: bool) {
+    for family in families {
+        if let Err(error) = family.set_forwarding(is_on) {
+            tracing::warn!(%error, "cannot change {family} forwarding");
+        }
     }
 }
 
@@ -54,7 +88,7 @@ pub(in crate::agent) fn check_forwarding(node: &str, gateways: &[IpAddr]) -> Api
         return Ok(());
     }
     Err(ApiError::conflict(format!(
-        "host {} does not forward {}, which egress needs; run `{}` there, and on each other host what its `overlay status` then prints",
+        "host {} does not forward {}, which egress needs; create the network with --publish, or run `{}` there, and on each other host what its `overlay status` then prints",
         quoted(node),
         missing.iter().copied().map(family_name).collect::<Vec<_>>().join(" and "),
         command(&missing.iter().copied().map(family_settings).collect::<Vec<_>>().join(" "))
@@ -63,16 +97,17 @@ pub(in crate::agent) fn check_forwarding(node: &str, gateways: &[IpAddr]) -> Api
 
 /// The problem, if forwarding is off where a network needs it.
 pub(super) fn problem(enabled: EgressFamilies, state: &State, rules: &Rules) -> Option<Problem> {
-    family_problem(enabled, state).or_else(|| device_problem(rules, enabled.v4))
+    family_problem(enabled, state, rules).or_else(|| device_problem(rules, enabled.v4))
 }
 
-fn family_problem(enabled: EgressFamilies, state: &State) -> Option<Problem> {
+fn family_problem(enabled: EgressFamilies, state: &State, rules: &Rules) -> Option<Problem> {
     let cluster = state.cluster()?;
+    // Forwarding for `--publish` waits for the host's interface.
+    let is_pending = |network: &Network| {
+        network.forwarding && !rules.interfaces.iter().any(|iface| iface.subnets == network.subnets)
+    };
     let needing = |is_v4: bool| {
-        cluster.networks.values().filter(move |network: &&Network| {
-            (network.egress || state.is_published(&network.name))
-                && network.gateways.iter().any(|ip| ip.is_ipv4() == is_v4)
-        })
+        cluster.networks.values().filter(move |network| needs(network, is_v4, state) && !is_pending(network))
     };
     let families = [(enabled.v4, true), (enabled.v6, false)];
     let (_, is_v4) =

@@ -213,7 +213,7 @@ fn describe(to: &Destination, state: &State) -> String {
     }
 }
 
-/// Where a host port or a port of the routing mesh is open on loopback. Debian and Ubuntu resolve the hostname to the second. Other addresses
+/// Where a port is open on loopback. Debian and Ubuntu resolve the hostname to the second. Other addresses
 /// stay with their listeners, such as systemd-resolved.
 const LOOPBACK: [Ipv4Addr; 2] = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 1, 1)];
 
@@ -239,7 +239,7 @@ pub(super) fn service_port(cluster: &Cluster, at: NodePort, to: &Published) -> O
         Translation { protocol: at.protocol, address: None, port: at.port, to, from: None }
     });
     let mut translations: Vec<Translation> = translations.collect();
-    if to.is_mesh() {
+    if to.is_mesh() || network.forwarding {
         translations.extend(translations.clone().into_iter().flat_map(at_loopback));
     }
     (!translations.is_empty()).then(|| HostPort {

@@ -59,6 +59,7 @@ impl Firewall {
                     (false, true) => ForwardRules::DropPolicy,
                     (false, false) => ForwardRules::Off,
                 },
+                no_transit: Vec::new(),
                 logs_drops: self.logs_drops,
                 restricted_ports: self.restricted_ports(cluster, &restricted, id.network()),
             })
@@ -80,6 +81,9 @@ impl Firewall {
         // A port that names a loopback address comes first.
         translations.extend(loopback);
         let mut interfaces: Vec<_> = bindings.of_host().filter_map(interface).collect();
+        if let Some(first) = interfaces.first_mut() {
+            first.no_transit.clone_from(&self.no_transit);
+        }
         if interfaces.iter().any(|interface| interface.pods) {
             translations.extend(
                 frontends(cluster).flat_map(|frontend| frontend_translations(frontend, frontend.vip)),

@@ -5,6 +5,7 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 use clap::Args;
 use overlay_api::types::PerfTest;
 use overlay_host::traffic::Probe;
+use overlay_util::words::quoted;
 
 use super::Output;
 
@@ -27,7 +28,7 @@ pub(in crate::cli) struct Remote {
 pub(in crate::cli) struct Explain {
     /// A container on this node, by its name, endpoint ID, address or Swarm service; a pod or workload; or the address of an external client
     pub(in crate::cli) from: String,
-    /// A container, a service, an address or a DNS name
+    /// A container, a service, an address or a DNS name, optionally with `:PORT`
     pub(in crate::cli) to: String,
     /// N, N/tcp, N/udp or icmp
     #[arg(default_value = "icmp", value_parser = probe)]
@@ -39,6 +40,23 @@ pub(in crate::cli) struct Explain {
     pub(in crate::cli) output: Output,
     #[command(flatten)]
     pub(in crate::cli) remote: Remote,
+}
+
+impl Explain {
+    /// Moves the port of `db:5432` or `[fd00::1]:53/udp` to its own argument.
+    pub(super) fn split_port(&mut self) -> Result<(), String> {
+        if self.to.trim_matches(['[', ']']).parse::<IpAddr>().is_err()
+            && let Some((host, port)) = self.to.rsplit_once(':')
+        {
+            let port = probe(port).map_err(|remedy| format!("{} is not a port; {remedy}", quoted(port)))?;
+            if ![Probe::Echo, port].contains(&self.port) {
+                return Err("there are two ports; give one".to_owned());
+            }
+            (self.to, self.port) = (host.to_owned(), port);
+        }
+        self.to = self.to.trim_matches(['[', ']']).to_owned();
+        Ok(())
+    }
 }
 
 #[derive(Debug, Args)]
@@ -143,4 +161,30 @@ fn waiting_time(text: &str) -> Result<Duration, String> {
     let duration =
         humantime::parse_duration(text).ok().filter(|duration| *duration <= Duration::from_mins(5));
     duration.ok_or_else(|| "give a time of at most 5m, such as 30s".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::cli::args::{Cli, Command};
+
+    #[test]
+    fn the_destination_may_have_the_port() {
+        let parse = |words: &str| {
+            let cli = Cli::parse_from(format!("overlay explain web {words}").split(' ')).finish().ok()?;
+            let Command::Explain(args) = cli.command else { panic!("another command") };
+            Some((args.to, args.port))
+        };
+        for (joined, apart) in [
+            ("db:5432", "db 5432"),
+            ("shop/db:53/udp", "shop/db 53/udp"),
+            ("10.1.0.2:80", "10.1.0.2 80"),
+            ("[fd00::1]:80", "fd00::1 80"),
+            ("[fd00::1:80]", "fd00::1:80 icmp"),
+        ] {
+            assert_eq!(parse(joined).expect(joined), parse(apart).expect(apart));
+        }
+        assert_eq!(["db:0", "db:", "db:80 81"].map(parse), [None, None, None]);
+    }
 }

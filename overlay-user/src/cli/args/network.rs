@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Arg, ArgAction, Args, Subcommand, value_parser};
 use overlay_model::cluster::Routing;
 
 use super::{Named, Output, parse};
@@ -10,7 +10,9 @@ use super::{Named, Output, parse};
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Network {
     /// Create a network
-    #[command(after_help = "Example: overlay network create blue --vni 42 --subnet 10.1.0.0/24")]
+    #[command(
+        after_help = "Example: overlay network create blue --dns --publish\n         overlay network create red --vni 42 --subnet 10.1.0.0/24"
+    )]
     Create(NetworkCreate),
     /// Change a network in place; its containers keep their connections
     #[command(after_help = "Example: overlay network update blue --mtu 1400 --host --egress=false")]
@@ -27,49 +29,55 @@ pub(in crate::cli) enum Network {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("has_gateway").args(["gateways", "dns"]).multiple(true)))]
+#[command(mut_args = optional_bool)]
 pub(in crate::cli) struct NetworkCreate {
     /// Network name
     pub(in crate::cli) name: String,
     /// VXLAN network identifier, 1 to 16777215 [default: a free VNI]
     #[arg(long, value_name = "N", value_parser = parse::vni)]
     pub(in crate::cli) vni: Option<u32>,
-    /// Subnet in CIDR notation (repeatable)
+    /// Subnet in CIDR notation (repeatable) [default: a free /20]
     #[arg(long = "subnet", value_name = "CIDR", value_parser = parse::cidr)]
     pub(in crate::cli) subnets: Vec<String>,
-    /// Gateway address, served by every node for its local containers (repeatable)
+    /// Gateway address, served by every node for its local containers (repeatable) [default: the first address, if an option needs one]
     #[arg(long = "gateway", value_name = "IP")]
     pub(in crate::cli) gateways: Vec<IpAddr>,
     /// Endpoint MTU [default: derived from the underlay MTU]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(68..))]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(68..))]
     pub(in crate::cli) mtu: Option<u16>,
     /// Encrypt traffic between nodes with WireGuard, and drop what cannot be encrypted
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) encrypted: Option<bool>,
     /// How packets cross the underlay
     #[arg(long, value_enum, value_name = "MODE", default_value_t, ignore_case = true)]
     pub(in crate::cli) routing: Routing,
     /// Disable egress, even if other networks on the host have it
     #[arg(long)]
-    pub(in crate::cli) internal: bool,
+    pub(in crate::cli) internal: Option<bool>,
     /// Give every node an address in the network, so that hosts and containers can reach each other
     #[arg(long)]
-    pub(in crate::cli) host: bool,
+    pub(in crate::cli) host: Option<bool>,
     /// Enable egress, masqueraded to the address of the container's host
-    #[arg(long, requires = "has_gateway", conflicts_with = "internal")]
-    pub(in crate::cli) egress: bool,
-    /// Answer DNS queries for its containers and services at the gateway [default gateway: the first address]
     #[arg(long)]
-    pub(in crate::cli) dns: bool,
-    /// Disable broadcast and multicast forwarding
+    pub(in crate::cli) egress: Option<bool>,
+    /// Enable egress, open published ports at 127.0.0.1 too, and set up the hosts' IP forwarding and firewalls
     #[arg(long)]
+    pub(in crate::cli) publish: Option<bool>,
+    /// Answer DNS queries for its containers and services at the gateway
+    #[arg(long)]
+    pub(in crate::cli) dns: Option<bool>,
+    /// Forward broadcast and multicast [default: true]
+    #[arg(long)]
+    pub(in crate::cli) multicast: Option<bool>,
+    /// The same as --multicast=false
+    #[arg(long, conflicts_with = "multicast")]
     pub(in crate::cli) no_multicast: bool,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
 }
 
 #[derive(Debug, Args)]
+#[command(mut_args = optional_bool)]
 pub(in crate::cli) struct NetworkUpdate {
     #[command(flatten)]
     pub(in crate::cli) named: Named,
@@ -79,7 +87,7 @@ pub(in crate::cli) struct NetworkUpdate {
     /// Replace the subnets (repeatable); while containers are attached, subnets can only be added
     #[arg(long = "subnet", value_name = "CIDR", value_parser = parse::cidr)]
     pub(in crate::cli) subnets: Vec<String>,
-    /// Replace the gateways (repeatable); while containers are attached, only a new subnet can get one
+    /// Replace the gateways (repeatable); while containers are attached, gateways can only be added
     #[arg(long = "gateway", value_name = "IP")]
     pub(in crate::cli) gateways: Vec<IpAddr>,
     /// Remove the gateways; only without containers
@@ -90,32 +98,53 @@ pub(in crate::cli) struct NetworkUpdate {
     pub(in crate::cli) mtu: Option<u16>,
     /// Encrypt traffic between nodes; only without containers
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) encrypted: Option<bool>,
     /// How packets cross the underlay
     #[arg(long, value_enum, value_name = "MODE", ignore_case = true)]
     pub(in crate::cli) routing: Option<Routing>,
     /// Disable the gateway; only without containers
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) internal: Option<bool>,
     /// Give every node an address in the network
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) host: Option<bool>,
-    /// Enable egress; needs a gateway
+    /// Enable egress; a network without a gateway gets one
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) egress: Option<bool>,
-    /// Answer DNS queries; needs a gateway
+    /// Enable egress, open published ports at 127.0.0.1 too, and set up the hosts' IP forwarding and firewalls
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    pub(in crate::cli) publish: Option<bool>,
+    /// Answer DNS queries; a network without a gateway gets one
+    #[arg(long)]
     pub(in crate::cli) dns: Option<bool>,
     /// Forward broadcast and multicast
     #[arg(long)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(in crate::cli) multicast: Option<bool>,
     /// The same as --multicast=false
     #[arg(long, conflicts_with = "multicast")]
     pub(in crate::cli) no_multicast: bool,
+}
+
+impl NetworkCreate {
+    /// Refuses values that contradict each other. Clap's `conflicts_with` would refuse `--internal=false` too.
+    pub(super) fn check(&self) -> Result<(), &'static str> {
+        match (self.internal, self.egress, self.publish) {
+            (_, Some(false), Some(true)) => {
+                Err("--publish includes egress, and cannot be used with --egress=false")
+            }
+            (Some(true), Some(true), _) => Err("--egress cannot be used with --internal"),
+            (Some(true), _, Some(true)) => Err("--publish cannot be used with --internal"),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Lets each `Option<bool>` be written as `--NAME`, `--NAME=true` or `--NAME=false`.
+fn optional_bool(arg: Arg) -> Arg {
+    let is_bool = arg.get_value_parser().type_id() == std::any::TypeId::of::<bool>();
+    if is_bool && matches!(arg.get_action(), ArgAction::Set) {
+        arg.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("BOOL")
+    } else {
+        arg
+    }
 }

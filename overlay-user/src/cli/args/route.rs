@@ -8,7 +8,13 @@ use super::Output;
 pub(in crate::cli) enum Route {
     /// Route traffic between two networks through their gateways
     #[command(after_help = "Example: overlay route add blue red")]
-    Add(Pair),
+    Add {
+        #[command(flatten)]
+        pair: Pair,
+        /// Succeed if the route exists already
+        #[arg(long)]
+        replace: bool,
+    },
     /// List routes between networks
     #[command(visible_alias = "ls", after_help = "Example: overlay route list -o json")]
     List(Output),

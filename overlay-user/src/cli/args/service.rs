@@ -52,6 +52,9 @@ pub(in crate::cli) struct ServiceAdd {
     /// Also use these containers while they are healthy: endpoint:NAME, compose:PROJECT/SERVICE or container-label:KEY=VALUE (repeatable)
     #[arg(long = "select", value_name = "SELECTOR")]
     pub(in crate::cli) selectors: Vec<String>,
+    /// Replace the service of that name, if there is one; it keeps its VIPs, published ports and connections
+    #[arg(long)]
+    pub(in crate::cli) replace: bool,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
 }

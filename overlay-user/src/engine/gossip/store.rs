@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use overlay_api::{
-    server::{ApiError, ApiResult, Edit},
+    server::{ApiError, ApiResult, Edit, EditOptions},
     types::{
         EndpointLabels, NetworkCreate, NetworkLabel, NetworkUpdate, PolicyCreate, PolicyInfo, RouteCreate,
     },
@@ -28,16 +28,18 @@ use crate::engine::{ClusterAllocator, Rejected, RejectedEndpoint, Rejection, Sto
 
 #[async_trait]
 impl Store for GossipEngine {
-    async fn apply(&self, edit: Edit) -> ApiResult<()> {
+    async fn apply(&self, edit: Edit, options: EditOptions) -> ApiResult<()> {
         let gossip = &self.gossip;
         match edit {
             Edit::CreateNetwork(create) => {
                 let vni = create.vni.map(request::vni).transpose()?;
-                gossip.create_network(&create.name, vni, network_definition(&create)?).await?;
+                let definition = network_definition(&create, options.forwarding == Some(true))?;
+                gossip.create_network(&create.name, vni, definition).await?;
             }
             Edit::UpdateNetwork(name, update) => {
-                let wanted =
-                    gossip.with_cluster(|cluster| updated_definition(cluster, &name, update)).await?;
+                let wanted = gossip
+                    .with_cluster(|cluster| updated_definition(cluster, &name, update, options))
+                    .await?;
                 gossip.change(|machine| machine.update_network(&name, wanted)).await?;
             }
             Edit::LabelNetwork(name, NetworkLabel { label }) => {
@@ -72,7 +74,10 @@ impl Store for GossipEngine {
                 gossip.change(|machine| machine.delete_service(&id)).await?;
             }
             Edit::CreateRoute(RouteCreate { networks: [one, other] }) => {
-                gossip.change(|machine| machine.create_route(&Route::new(&one, &other))).await?;
+                match gossip.change(|machine| machine.create_route(&Route::new(&one, &other))).await {
+                    Err(EditError::RouteExists(_)) if options.replace => {}
+                    created => created?,
+                }
             }
             Edit::DeleteRoute(id) => {
                 let [one, other] = request::route_networks(&id)?;
@@ -141,16 +146,21 @@ async fn name_endpoint(gossip: &Gossip, id: &str, labels: EndpointLabels) -> Api
     Ok(named.await?)
 }
 
-fn updated_definition(cluster: &Cluster, name: &str, update: NetworkUpdate) -> ApiResult<Definition> {
+fn updated_definition(
+    cluster: &Cluster,
+    name: &str,
+    update: NetworkUpdate,
+    options: EditOptions,
+) -> ApiResult<Definition> {
     let network = cluster.networks.get(name).ok_or_else(|| EditError::NoNetwork(name.to_owned()))?;
     let wanted = request::updated_network(network, update)?;
     // The network may have changed since the agent checked the update.
     request::check_network(&wanted)?;
     wanted.routing.check_encryption(wanted.encrypted == Some(true)).map_err(ApiError::invalid)?;
-    network_definition(&wanted)
+    network_definition(&wanted, wanted.egress && options.forwarding.unwrap_or(network.forwarding))
 }
 
-fn network_definition(create: &NetworkCreate) -> ApiResult<Definition> {
+fn network_definition(create: &NetworkCreate, forwarding: bool) -> ApiResult<Definition> {
     let base = definition(request::subnets(create)?, request::gateways(create)?, create.mtu);
     Ok(Definition {
         encrypted: create.encrypted.unwrap_or_default(),
@@ -160,6 +170,7 @@ fn network_definition(create: &NetworkCreate) -> ApiResult<Definition> {
         host: create.host,
         egress: create.egress,
         publish: create.publish,
+        forwarding,
         endpoint_routes: create.endpoint_routes,
         policy: create.policy,
         no_multicast: create.no_multicast,

@@ -33,6 +33,19 @@ pub(crate) fn new_service(cluster: &Cluster, create: ServiceCreate) -> ApiResult
     Ok(Service { selectors: parse_selectors(&selectors)?, managed, ..listed })
 }
 
+/// The update that gives an existing service the settings of a new one. Without VIPs in the request, it keeps its own.
+pub(crate) fn replacement(create: ServiceCreate) -> ServiceUpdate {
+    let ServiceCreate { vips, ports, endpoints, label, selectors, network: _, name: _, managed: _ } = create;
+    ServiceUpdate {
+        vips: (!vips.is_empty()).then_some(vips),
+        ports: Some(ports),
+        endpoints: Some(endpoints),
+        label: Some(label.unwrap_or_default()),
+        selectors: Some(selectors),
+        ..ServiceUpdate::default()
+    }
+}
+
 fn parse_selectors(texts: &[String]) -> ApiResult<Vec<Selector>> {
     let parse = |text: &String| {
         Selector::parse_backends(text).map_err(|message| ApiError::invalid(format!("--select: {message}")))

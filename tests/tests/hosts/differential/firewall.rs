@@ -33,7 +33,7 @@ for port in 4789/udp 7950 179/tcp; do ufw allow $port; done
 ufw logging off
 ufw --force enable";
 
-const FIREWALLD: &str = r#"mkdir /run/dbus
+pub(crate) const FIREWALLD: &str = r#"mkdir /run/dbus
 cat > /run/dbus/system.conf <<END
 <busconfig><type>system</type><listen>unix:path=/run/dbus/system_bus_socket</listen><auth>EXTERNAL</auth>
 <policy context="default"><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>

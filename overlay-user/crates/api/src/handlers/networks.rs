@@ -6,7 +6,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::{created, deleted, reply};
 use crate::{
     control::Control,
-    edit::Edit,
+    edit::{Edit, EditOptions},
     extract::{Agent, Body, Segment},
     types::{NetworkCreate, NetworkHold, NetworkInfo, NetworkLabel, NetworkUpdate},
 };
@@ -29,11 +29,16 @@ async fn networks<C: Control>(Agent(control): Agent<C>) -> Response {
 #[utoipa::path(
     post,
     path = "/v1/networks",
+    params(("forwarding" = Option<bool>, Query, description = "The flag `--publish`: `egress`, `publish` and IP forwarding.")),
     request_body = NetworkCreate,
     responses((status = 201, body = NetworkInfo))
 )]
-async fn network_create<C: Control>(Agent(control): Agent<C>, Body(create): Body<NetworkCreate>) -> Response {
-    created(control.edit(Edit::CreateNetwork(create)).await)
+async fn network_create<C: Control>(
+    Agent(control): Agent<C>,
+    options: EditOptions,
+    Body(create): Body<NetworkCreate>,
+) -> Response {
+    created(control.edit_with(Edit::CreateNetwork(create), options).await)
 }
 
 /// Get a network.
@@ -51,16 +56,20 @@ async fn network<C: Control>(Agent(control): Agent<C>, Segment(name): Segment) -
 #[utoipa::path(
     patch,
     path = "/v1/networks/{name}",
-    params(("name" = String, Path, description = "Network name.")),
+    params(
+        ("name" = String, Path, description = "Network name."),
+        ("forwarding" = Option<bool>, Query, description = "The flag `--publish`: `egress`, `publish` and IP forwarding.")
+    ),
     request_body = NetworkUpdate,
     responses((status = 200, body = NetworkInfo))
 )]
 async fn network_update<C: Control>(
     Agent(control): Agent<C>,
     Segment(name): Segment,
+    options: EditOptions,
     Body(update): Body<NetworkUpdate>,
 ) -> Response {
-    reply(control.edit(Edit::UpdateNetwork(name, update)).await)
+    reply(control.edit_with(Edit::UpdateNetwork(name, update), options).await)
 }
 
 /// Delete a network.

@@ -6,7 +6,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::{created, deleted, reply};
 use crate::{
     control::Control,
-    edit::Edit,
+    edit::{Edit, EditOptions},
     extract::{Agent, Body, Segment},
     types::{RouteCreate, RouteInfo},
 };
@@ -25,11 +25,16 @@ async fn routes<C: Control>(Agent(control): Agent<C>) -> Response {
 #[utoipa::path(
     post,
     path = "/v1/routes",
+    params(("replace" = Option<bool>, Query, description = "Succeed if the route exists.")),
     request_body = RouteCreate,
     responses((status = 201, body = RouteInfo))
 )]
-async fn route_create<C: Control>(Agent(control): Agent<C>, Body(create): Body<RouteCreate>) -> Response {
-    created(control.edit(Edit::CreateRoute(create)).await)
+async fn route_create<C: Control>(
+    Agent(control): Agent<C>,
+    options: EditOptions,
+    Body(create): Body<RouteCreate>,
+) -> Response {
+    created(control.edit_with(Edit::CreateRoute(create), options).await)
 }
 
 /// Remove the route between two networks.

@@ -6,7 +6,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::{created, deleted, reply};
 use crate::{
     control::Control,
-    edit::Edit,
+    edit::{Edit, EditOptions},
     extract::{Agent, Body, Segment},
     types::{ServiceCreate, ServiceInfo, ServicePut, ServiceUpdate},
 };
@@ -30,11 +30,16 @@ async fn services<C: Control>(Agent(control): Agent<C>) -> Response {
 #[utoipa::path(
     post,
     path = "/v1/services",
+    params(("replace" = Option<bool>, Query, description = "Change the service if it exists.")),
     request_body = ServiceCreate,
     responses((status = 201, body = ServiceInfo))
 )]
-async fn service_create<C: Control>(Agent(control): Agent<C>, Body(create): Body<ServiceCreate>) -> Response {
-    created(control.edit(Edit::CreateService(create)).await)
+async fn service_create<C: Control>(
+    Agent(control): Agent<C>,
+    options: EditOptions,
+    Body(create): Body<ServiceCreate>,
+) -> Response {
+    created(control.edit_with(Edit::CreateService(create), options).await)
 }
 
 /// Get a service.

@@ -49,7 +49,8 @@ pub struct NetworkInfo {
     /// Display name, if `name` is a Docker network ID.
     #[serde(default)]
     pub label: Option<String>,
-    /// A warning about addresses that its containers cannot reach because its subnets are also used elsewhere.
+    /// A warning about addresses that its containers cannot reach because its subnets are also used elsewhere. After an
+    /// update, it also names the containers that must be attached again.
     #[serde(default)]
     pub note: Option<String>,
 }
@@ -76,7 +77,7 @@ pub struct NetworkCreate {
     /// Its VXLAN network identifier; without one the agent chooses.
     #[serde(default)]
     pub vni: Option<u32>,
-    /// Its subnets.
+    /// Its subnets; without any the agent chooses one.
     #[serde(default)]
     pub subnets: Vec<String>,
     /// Gateway addresses, at most eight. They are never assigned to endpoints.
@@ -97,7 +98,7 @@ pub struct NetworkCreate {
     /// Whether each node gets an address in the network, so that hosts and containers can reach each other.
     #[serde(default, skip_serializing_if = "is_false")]
     pub host: bool,
-    /// Whether to enable egress through each endpoint's host. Requires a gateway.
+    /// Whether to enable egress through each endpoint's host. Without `gateways`, the agent chooses them.
     #[serde(default, skip_serializing_if = "is_false")]
     pub egress: bool,
     /// Whether to serve Docker's published ports, and open the host's firewall as Docker's own networks do. Applies only
@@ -117,7 +118,7 @@ pub struct NetworkCreate {
     /// Whether the gateway addresses are only reserved, for a container engine that provides egress itself.
     #[serde(default, skip_serializing_if = "is_false")]
     pub reserves_gateway: bool,
-    /// Whether its gateway answers DNS queries. Without `gateways`, it gets the first address of a subnet per IP family.
+    /// Whether its gateway answers DNS queries. Without `gateways`, the agent chooses them.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dns: bool,
 }
@@ -132,7 +133,7 @@ pub struct NetworkUpdate {
     pub vni: Option<u32>,
     /// Its subnets. While it has containers, subnets can only be added.
     pub subnets: Option<Vec<String>>,
-    /// Its gateway addresses. While it has containers, only a new subnet can get one.
+    /// Its gateway addresses. While it has containers, gateways can only be added.
     pub gateways: Option<Vec<String>>,
     /// The MTU of its endpoints; 0 derives it from the underlay.
     pub mtu: Option<u16>,
@@ -145,7 +146,7 @@ pub struct NetworkUpdate {
     pub internal: Option<bool>,
     /// Whether each node has an address in it.
     pub host: Option<bool>,
-    /// Whether egress is enabled. Requires a gateway.
+    /// Whether egress is enabled.
     pub egress: Option<bool>,
     /// Whether broadcast and multicast are forwarded.
     pub multicast: Option<bool>,

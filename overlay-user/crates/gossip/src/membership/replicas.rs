@@ -64,6 +64,7 @@ impl Replicated for NetworkRecord {
                     net.endpoint_routes,
                     net.dns,
                     net.container_labels,
+                    net.forwarding,
                 ]
             })
         };

@@ -9,7 +9,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber;
 use overlay_model::cluster::Protocol;
 
 use super::{
-    Interface, Rules, deny, drops, forward_stats,
+    Interface, NoTransit, Rules, deny, drops, forward_stats,
     marks::marks,
     mesh,
     nat::{self, LOOPBACK},
@@ -186,6 +186,7 @@ fn forward(rules: &Rules) -> Vec<Rule> {
         .chain(egress)
         .chain(returned)
         .chain(others)
+        .chain(interfaces.iter().flat_map(|iface| &iface.no_transit).flat_map(NoTransit::rules))
         .collect()
 }
 
@@ -290,6 +291,7 @@ mod tests {
         let at = NodePort { port: 7950, protocol: Protocol::Udp };
         let busy = Interface {
             blocked_port: Some(4789),
+            no_transit: vec![NoTransit::read(crate::forwarding::Family::V4)],
             closed_bridges: vec!["docker0".into()],
             closed_ports: Some(vec![at]),
             deny_exemptions: Some(DenyExemptions::default()),

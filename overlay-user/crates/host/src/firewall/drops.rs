@@ -12,7 +12,7 @@ use super::{
     attributes::Attributes,
     batch::{self, ChainId, USERDATA},
     chains::{self, Chain},
-    deny, forward_stats, mesh, none_if_missing,
+    deny, forward_stats, mesh, none_if_missing, transit,
 };
 use crate::netlink::generic;
 
@@ -35,7 +35,7 @@ const PAYLOAD: u16 = 9;
 const PREFIX: u16 = 10;
 
 /// The reason of each drop rule, by its comment.
-const REASONS: [(&str, DropReason); 11] = [
+const REASONS: [(&str, DropReason); 12] = [
     ("martian", DropReason::HostPort),
     ("a port of the overlay", DropReason::HostPort),
     ("the host elsewhere", DropReason::HostPort),
@@ -44,6 +44,7 @@ const REASONS: [(&str, DropReason); 11] = [
     ("from another network", DropReason::NotPublished),
     ("not published", DropReason::NotPublished),
     ("no way out", DropReason::NotForwarded),
+    (transit::COMMENT, DropReason::NotForwarded),
     ("bypasses a deny rule", DropReason::PolicyBypass),
     ("a service with ingress rules", DropReason::PolicyBypass),
     ("IP options", DropReason::PolicyBypass),

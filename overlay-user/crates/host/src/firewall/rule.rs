@@ -15,6 +15,8 @@ use netlink_packet_netfilter::nftables::{
 use overlay_common::header::protocol;
 use overlay_model::cluster::Protocol;
 
+use crate::forwarding::Family;
+
 /// The first two registers (`NFT_REG_1`, `NFT_REG_2`).
 const REGISTERS: [u32; 2] = [1, 2];
 /// The size of a device name in a register (`IFNAMSIZ`).
@@ -69,6 +71,12 @@ pub(super) struct Rule {
 impl Rule {
     pub(super) fn new(comment: &'static str) -> Self {
         Self { comment, expressions: Vec::new() }
+    }
+
+    /// Matches an IP version.
+    pub(super) fn of_family(self, family: Family) -> Self {
+        let any = if family == Family::V4 { IpAddr::from([0; 4]) } else { IpAddr::from([0_u16; 8]) };
+        self.meta(MetaKey::Nfproto).compare(Operator::Equal, [self::family(any)])
     }
 
     /// Matches the input device.

@@ -1,4 +1,4 @@
-//! Lists the destinations of the host's main routing table.
+//! Lists the destinations of the host's routes.
 
 use std::{io, net::IpAddr};
 
@@ -31,15 +31,18 @@ pub struct ForeignRoute {
 
 /// One message of the dump. It is much smaller than a `RouteMessage`, and a host may have a full BGP table.
 #[derive(Debug)]
-struct Entry(Option<ForeignRoute>);
+struct Entry {
+    route: Option<ForeignRoute>,
+    is_main_unicast: bool,
+}
 
 impl NetlinkDeserializable for Entry {
     type Error = DecodeError;
 
     fn deserialize(_: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
         // `struct rtmsg`
-        let [_, length, _, _, MAIN, protocol, _, UNICAST, _, _, _, _, attributes @ ..] = payload else {
-            return Ok(Self(None));
+        let [_, length, _, _, table, protocol, _, kind, _, _, _, _, attributes @ ..] = payload else {
+            return Ok(Self { route: None, is_main_unicast: false });
         };
         let (mut ip, mut device) = (None, None);
         for attribute in NlasIterator::new(attributes).map_while(Result::ok) {
@@ -53,16 +56,28 @@ impl NetlinkDeserializable for Entry {
         }
         let to =
             ip.and_then(|ip| IpNet::new(ip, *length).ok()).filter(|_| *protocol != u8::from(OUR_PROTOCOL));
-        Ok(Self(to.map(|to| ForeignRoute { to, device })))
+        Ok(Self {
+            route: to.map(|to| ForeignRoute { to, device }),
+            is_main_unicast: (*table, *kind) == (MAIN, UNICAST),
+        })
     }
 }
 
 /// The unicast routes of the main table, except ours and the default routes.
 pub fn foreign_routes() -> io::Result<Vec<ForeignRoute>> {
+    Ok(dump()?.into_iter().filter(|entry| entry.is_main_unicast).filter_map(|entry| entry.route).collect())
+}
+
+/// The destinations of such routes of any type and in all tables, where VPNs keep theirs.
+pub fn routed_prefixes() -> io::Result<Vec<IpNet>> {
+    Ok(dump()?.into_iter().filter_map(|entry| Some(entry.route?.to)).collect())
+}
+
+fn dump() -> io::Result<Vec<Entry>> {
     let mut message = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(RouteMessage::default()));
     message.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
     message.finalize();
     let mut request = vec![0; message.buffer_len()];
     message.serialize(&mut request);
-    Ok(generic::exchange(NETLINK_ROUTE, &request)?.into_iter().filter_map(|Entry(route)| route).collect())
+    generic::exchange(NETLINK_ROUTE, &request)
 }

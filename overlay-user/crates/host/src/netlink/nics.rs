@@ -9,7 +9,12 @@ use std::{
 };
 
 use ipnet::IpNet;
-use netlink_packet_route::link::LinkLayerType;
+use netlink_packet_core::NLM_F_DUMP;
+use netlink_packet_route::{
+    RouteNetlinkMessage,
+    link::{InfoKind, LinkAttribute, LinkInfo, LinkLayerType, LinkMessage},
+};
+use netlink_sys::protocols::NETLINK_ROUTE;
 use overlay_model::{
     cluster::Vteps,
     tables::{Ifindex, event::Framing},
@@ -87,6 +92,16 @@ fn is_nic_kind(link: &Link) -> bool {
 
 fn is_bridge(link: &Link) -> bool {
     link.kind.as_deref() == Some("bridge")
+}
+
+/// The names of all bridges; none if they cannot be listed.
+pub(crate) fn bridge_names() -> Vec<String> {
+    let mut filter = LinkMessage::default();
+    filter.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]));
+    let replies =
+        super::generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetLink(filter), NLM_F_DUMP);
+    let links = replies.into_iter().flatten().filter_map(super::links::link_of_reply);
+    links.filter(is_bridge).map(|link| link.name).collect()
 }
 
 /// The bridges that have the names which Docker and podman give theirs.

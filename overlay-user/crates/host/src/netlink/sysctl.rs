@@ -16,7 +16,7 @@ static NET: LazyLock<String> =
 )]
 pub struct SysctlError {
     path: String,
-    value: &'static str,
+    value: String,
     error: io::Error,
 }
 
@@ -61,11 +61,16 @@ pub fn get(name: &str) -> Option<u64> {
     fs::read_to_string(format!("/proc/sys/net/{name}")).ok()?.trim().parse().ok()
 }
 
-fn set(path: String, value: &'static str) -> Result<(), SysctlError> {
+/// Writes such a setting.
+pub(crate) fn put(name: &str, value: u64) -> Result<(), SysctlError> {
+    set(format!("{}/{name}", *NET), &value.to_string())
+}
+
+fn set(path: String, value: &str) -> Result<(), SysctlError> {
     if fs::read_to_string(&path).is_ok_and(|present| present.trim() == value) {
         return Ok(());
     }
-    fs::write(&path, value).map_err(|error| SysctlError { path, value, error })
+    fs::write(&path, value).map_err(|error| SysctlError { path, value: value.to_owned(), error })
 }
 
 /// Isolates a device from the host's IP stack: no forwarding, no ARP, no accepted source, no IPv6. Returns the settings
@@ -83,7 +88,7 @@ pub(super) fn isolate(device: &str) -> Result<Vec<(String, String)>, SysctlError
         if present.trim() == value {
             continue;
         }
-        fs::write(&path, value).map_err(|error| SysctlError { path, value, error })?;
+        fs::write(&path, value).map_err(|error| SysctlError { path, value: value.to_owned(), error })?;
         // systemd sets this on every new device (`50-default.conf`), so it is not drift.
         if (name, present.trim()) != ("rp_filter", "2") {
             drift.push((format!("{family} {name}"), present.trim().to_owned()));

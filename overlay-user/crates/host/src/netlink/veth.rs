@@ -112,7 +112,7 @@ pub fn host_ifname(id: &EndpointId) -> String {
 }
 
 /// Whether a name has the form that `host_ifname` gives.
-pub(super) fn is_host_ifname(name: &str) -> bool {
+pub(crate) fn is_host_ifname(name: &str) -> bool {
     let digits = name.strip_prefix(HOST_PREFIX).unwrap_or_default();
     digits.len() == DIGITS_IN_NAME && digits.bytes().all(|digit| DIGITS.contains(&digit))
 }

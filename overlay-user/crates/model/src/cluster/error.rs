@@ -122,7 +122,7 @@ pub enum MembershipError {
     #[error("{0}")]
     Immutable(String),
     /// A service of that name exists.
-    #[error("service {0} already exists; delete it first: overlay service delete {0}")]
+    #[error("service {0} already exists; use --replace, or delete it first: overlay service delete {0}")]
     ServiceExists(ServiceId),
     /// There is no such service.
     #[error("there is no service {0}; `overlay service list` shows them")]
@@ -134,7 +134,7 @@ pub enum MembershipError {
     #[error(transparent)]
     Unroutable(RouteError),
     /// The route exists.
-    #[error("a route between networks {:?} and {:?} already exists; `overlay route list` shows all routes", .0.names()[0], .0.names()[1])]
+    #[error("a route between networks {:?} and {:?} already exists; --replace accepts that, and `overlay route list` shows all routes", .0.names()[0], .0.names()[1])]
     RouteExists(Route),
     /// The route does not exist.
     #[error("there is no route between networks {:?} and {:?}; `overlay route list` shows all routes", .0.names()[0], .0.names()[1])]

@@ -123,6 +123,7 @@ fn read(table: &Table<'_>, (name, vni): (String, Vni), encrypted: bool) -> Resul
         host: flag("host", false)?,
         egress: flag("egress", false)?,
         publish: false,
+        forwarding: false,
         endpoint_routes: false,
         routed: true,
         internal: flag("internal", false)?,

@@ -47,7 +47,7 @@ pub(in crate::agent) fn parse_request(
     let (endpoint, network) = local_endpoint(id, cluster, bindings).ok_or_else(unbound)?;
     if !(cluster.has_hosts(network) || ports.is_empty()) {
         return Err(ApiError::conflict(format!(
-            "this host cannot forward ports into network {}; create it again with --egress or --host",
+            "this host cannot forward ports into network {}; give it --publish, --egress or --host with `overlay network update`",
             quoted(&network.name)
         )));
     }

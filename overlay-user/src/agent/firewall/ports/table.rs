@@ -135,12 +135,23 @@ impl PortTable {
 
     /// Acquires all slots of a port, or none.
     pub(super) fn take(&mut self, port: &HostPort) -> Result<(), Conflict> {
-        let mut taken = Vec::new();
-        for slot in port.slots() {
-            self.check_free(slot, port)?;
-            if self.owners.get(&slot).is_none_or(|owner| owner.socket.is_none()) {
+        let mut taken: Vec<(Slot, Option<OwnedFd>)> = Vec::new();
+        let has_socket = |slot: &Slot| self.owners.get(slot).is_some_and(|owner| owner.socket.is_some());
+        port.slots().try_for_each(|slot| self.check_free(slot, port))?;
+        for slot in port.slots().filter(|slot| !has_socket(slot)) {
+            let wildcard =
+                port.slots().find(|all| all.ip.is_unspecified() && *all != slot && all.overlaps(&slot));
+            let Some(wildcard) = wildcard else {
                 taken.push((slot, slot.hold(&mut self.sockets)?));
+                continue;
+            };
+            // The wildcard's socket reserves this address too. It has none if a process listens on loopback.
+            if !has_socket(&wildcard)
+                && !taken.iter().any(|(slot, socket)| *slot == wildcard && socket.is_some())
+            {
+                slot.hold(&mut self.sockets)?;
             }
+            taken.push((slot, None));
         }
         let entry = |(slot, socket)| (slot, Owner { to: port.to.clone(), socket });
         self.owners.extend(taken.into_iter().map(entry));

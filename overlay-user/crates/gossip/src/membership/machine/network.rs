@@ -59,9 +59,7 @@ impl Machine {
         if definition.policy {
             self.check_all_enforce()?;
         }
-        if definition.dns {
-            self.check_all_support("DNS")?;
-        }
+        self.check_settings(&Definition::default(), &definition)?;
         let networks = self.networks();
         let taken = |vni: Vni| networks.values().find(|network| network.vni == vni);
         let vni = match vni {

@@ -6,7 +6,7 @@ use overlay_model::cluster::{
     policy::{Direction, InvalidPolicy, Policy, PolicyText, Ports, Rule, Selector},
 };
 
-use super::Machine;
+use super::{Machine, earlier::Since};
 use crate::membership::{
     liveness::Alive,
     record::{
@@ -46,7 +46,7 @@ impl Machine {
         if !is_managed(name) {
             self.check_all_enforce()?;
             if stored.parse().is_ok_and(|policy| policy.selectors().any(Selector::needs_identity)) {
-                self.check_all_support("these selectors")?;
+                self.check_all_support("these selectors", Since::V0_3)?;
             }
         }
         let network = resolve::latest_network(&self.known, &stored.text.network);

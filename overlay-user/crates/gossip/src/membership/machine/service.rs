@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_common::MacAddr;
 use overlay_model::cluster::{EndpointId, Network, Service, ServiceId, error::MembershipError, vip_mac};
 
-use super::Machine;
+use super::{Machine, earlier::Since};
 use crate::membership::record::{History, Key, Record, ServiceDefinition, ServiceRecord};
 
 impl Machine {
@@ -157,7 +157,7 @@ impl Machine {
         history: Option<History>,
     ) -> Result<(), MembershipError> {
         if !definition.service.selectors.is_empty() {
-            self.check_all_support("selectors for backends")?;
+            self.check_all_support("selectors for backends", Since::V0_3)?;
         }
         let record = ServiceRecord { stamp: self.stamp()?, rev, service: Some(definition), history };
         if !record.fits() {

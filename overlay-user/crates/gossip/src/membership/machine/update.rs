@@ -61,14 +61,15 @@ impl Machine {
     /// Fails if the change would cut off a container, a service, a route or a published port.
     pub fn update_network(&mut self, name: &str, wanted: Definition) -> Result<(), MembershipError> {
         let before = self.definition(name)?;
+        self.check_settings(&before, &wanted)?;
         let Definition { subnets, gateways, mtu, encrypted, internal, host, egress, dns, .. } = wanted;
-        if dns && !before.dns {
-            self.check_all_support("DNS")?;
-        }
         let mut after =
             Definition { subnets, gateways, mtu, encrypted, internal, host, egress, dns, ..before.clone() };
         (after.no_multicast, after.routed, after.direct, after.translated) =
             (wanted.no_multicast, wanted.routed, wanted.direct, wanted.translated);
+        if wanted.forwarding != before.forwarding {
+            (after.forwarding, after.publish) = (wanted.forwarding, wanted.forwarding);
+        }
         after.reserved.retain(|prefix| after.subnets.iter().any(|subnet| subnet.contains(prefix)));
         if after == before {
             return Ok(());
@@ -90,6 +91,11 @@ impl Machine {
                 )));
             }
             self.check_stays_published(&new, id, service)?;
+        }
+        // A host's endpoint moves out of the way by itself, but a container's would be cut off.
+        if self.any_container(name).is_some() {
+            let mut added = new.gateways.iter().filter(|ip| !old.gateways.contains(ip));
+            added.try_for_each(|ip| self.check_vip(name, *ip))?;
         }
         self.check_stays_routed(new)?;
         self.redefine(name, after)
@@ -138,11 +144,11 @@ impl Machine {
 
 /// The setting whose change running containers cannot follow, and why.
 fn disruption(old: &Network, new: &Network) -> Option<(&'static str, &'static str)> {
-    // A subnet that is added may bring its own gateway.
-    let gateways_in_use = new.gateways.iter().filter(|ip| old.subnet_of(**ip).is_some());
+    let keeps_gateways = old.gateways.iter().all(|ip| new.gateways.contains(ip))
+        && old.gateway_mac().is_none_or(|mac| new.gateway_mac() == Some(mac));
     if old.subnets.iter().any(|subnet| !new.subnets.contains(subnet)) {
         Some(("existing subnets", "containers have their addresses in them"))
-    } else if !gateways_in_use.eq(&old.gateways) || old.gateway_mac() != new.gateway_mac() {
+    } else if !keeps_gateways {
         Some(("gateway", "containers got their routes when they were attached"))
     } else if old.encrypted != new.encrypted {
         Some(("encryption", "nodes would drop each other's traffic until all have switched"))

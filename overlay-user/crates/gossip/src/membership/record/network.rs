@@ -67,6 +67,9 @@ pub struct Definition {
     /// Whether it serves Docker's published ports. Earlier versions ignore this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publish: bool,
+    /// See `Network::forwarding`. Versions before 0.4.0 ignore this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forwarding: bool,
     /// See `Network::endpoint_routes`. Earlier versions ignore this too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub endpoint_routes: bool,
@@ -112,6 +115,7 @@ impl Definition {
             host: self.host,
             egress: self.egress,
             publish: self.publish && self.egress,
+            forwarding: self.forwarding && self.egress,
             endpoint_routes: self.endpoint_routes,
             routed: self.routed,
             internal: self.internal,

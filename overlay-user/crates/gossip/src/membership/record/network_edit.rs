@@ -25,6 +25,7 @@ impl NetworkEdit {
         // These depend on each other, so they come from one version.
         let addressing = pick(versions, |net| (&net.subnets, &net.gateways, net.routed, net.internal));
         let routing = pick(versions, |net| (net.direct, net.translated));
+        let ports = pick(versions, |net| (net.publish, net.forwarding));
         let mut reserved = current.reserved.clone();
         reserved.retain(|prefix| after.reserved.contains(prefix) || !before.reserved.contains(prefix));
         let is_new = |prefix: &&_| !before.reserved.contains(prefix) && !current.reserved.contains(prefix);
@@ -37,6 +38,8 @@ impl NetworkEdit {
             translated: routing.translated,
             host: pick(versions, |net| net.host).host,
             egress: pick(versions, |net| net.egress).egress && (addressing.egress || !addressing.internal),
+            publish: ports.publish,
+            forwarding: ports.forwarding,
             no_multicast: pick(versions, |net| net.no_multicast).no_multicast,
             policy: pick(versions, |net| net.policy).policy,
             dns: pick(versions, |net| net.dns).dns,

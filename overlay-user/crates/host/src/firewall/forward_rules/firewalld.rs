@@ -1,4 +1,5 @@
-//! firewalld. Like Docker's bridges, our devices join the zone `docker`, in the runtime configuration only.
+//! firewalld. Like Docker's bridges, our devices join the zone `docker`, in the runtime configuration only. Without Docker,
+//! they join `trusted`, as podman's subnets do.
 
 use std::{collections::BTreeSet, io};
 
@@ -15,9 +16,14 @@ pub(super) fn sync(devices: &BTreeSet<String>, previous: &BTreeSet<String>) -> i
         let name = [device.as_bytes(), &[0]].concat();
         rules.iter().any(|rule| rule.contains(EXPRESSIONS, &name))
     };
-    let added = devices.iter().filter(|device| !rules.is_empty() && !has_zone(device));
-    let added = added.map(|device| format!("--add-interface={device}"));
-    let removed = previous.difference(devices).filter(has_zone);
-    let mut options = added.chain(removed.map(|device| format!("--remove-interface={device}")));
-    options.try_for_each(|option| run("firewall-cmd", &["--zone=docker", &option]).map(drop))
+    let add = |zone: &str, device| run("firewall-cmd", &[zone, &format!("--add-interface={device}")]);
+    for device in devices.iter().filter(|device| !rules.is_empty() && !has_zone(device)) {
+        let has_docker =
+            run("firewall-cmd", &["--get-zones"])?.split_whitespace().any(|zone| zone == "docker");
+        add(if has_docker { "--zone=docker" } else { "--zone=trusted" }, device)?;
+    }
+    for device in previous.difference(devices).filter(has_zone) {
+        run("firewall-cmd", &[&format!("--remove-interface={device}")])?;
+    }
+    Ok(())
 }

@@ -1,0 +1,35 @@
+//! Keeps a host that forwards only for our networks from routing anything else.
+
+use super::rule::Rule;
+use crate::{forwarding::Family, netlink::nics::bridge_names};
+
+/// The comment of the drop rule.
+pub(super) const COMMENT: &str = "forwarding is on only for overlay";
+
+/// A family in which the host forwards nothing between other devices that it did not forward before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NoTransit {
+    /// The family.
+    pub family: Family,
+    /// The devices that forward without our setting.
+    forwarding_devices: Vec<String>,
+    /// With `br_netfilter`, the frames that a bridge switches pass the forward hook too.
+    bridges: Vec<String>,
+}
+
+impl NoTransit {
+    /// Reads the host's exceptions.
+    pub fn read(family: Family) -> Self {
+        Self { family, forwarding_devices: family.forwarding_devices(), bridges: bridge_names() }
+    }
+
+    /// The rules for packets that use none of our devices.
+    pub(super) fn rules(&self) -> impl Iterator<Item = Rule> {
+        let rule = |comment| Rule::new(comment).of_family(self.family);
+        let routed =
+            self.forwarding_devices.iter().map(move |device| rule("forwards already").iifname(device));
+        let bridged = self.bridges.iter().map(move |bridge| rule("bridged").iifname(bridge).oifname(bridge));
+        routed.chain(bridged).map(Rule::accept).chain([rule(COMMENT).drop_counted()])
+    }
+}
