@@ -8,6 +8,7 @@ mod label_ports;
 mod networks;
 mod peers;
 mod perf;
+mod ping;
 mod policies;
 mod published;
 mod runtime;
@@ -25,11 +26,11 @@ use overlay_api::{
     },
 };
 use overlay_host::netns::NamespaceFds;
-use overlay_model::{cluster::Route, datapath::Datapath as _};
+use overlay_model::{cluster::Route, datapath::Datapath as _, names};
 use tokio::sync::Mutex;
 
 use self::{runtime::Runtimes, traces::Traces};
-use super::{Shared, health::Heartbeat, report, underlay};
+use super::{Shared, health::Heartbeat, report};
 use crate::engine::{Engine, Feature, Rejected, members};
 
 /// The API server's handle to the agent.
@@ -172,7 +173,12 @@ impl Control for Handle {
             .ok_or_else(|| ApiError::not_found(format!("endpoint {id} is gone")))
     }
 
-    async fn endpoint_add(&self, add: EndpointAdd, namespace: NamespaceFds) -> ApiResult<LabelledEndpoint> {
+    async fn endpoint_add(
+        &self,
+        mut add: EndpointAdd,
+        namespace: NamespaceFds,
+    ) -> ApiResult<LabelledEndpoint> {
+        let _refused_later = self.resolve_network(&mut add.network).await;
         let id = self.to_completion(|this| async move { this.add_endpoint(&add, &namespace).await }).await?;
         self.endpoint(id.to_string()).await
     }
@@ -212,10 +218,7 @@ impl Control for Handle {
 
     async fn service(&self, id: String) -> ApiResult<ServiceInfo> {
         let services = self.services().await?;
-        if let Some(service) = services.iter().find(|service| service.id == id) {
-            return Ok(service.clone());
-        }
-        only_match(services.into_iter().filter(|service| service.name == id), "service", &id)
+        only_match(names::resolve(&services, &id).all.into_iter(), "service", &id).cloned()
     }
 
     async fn routes(&self) -> ApiResult<Vec<RouteInfo>> {
@@ -258,24 +261,7 @@ impl Control for Handle {
     }
 
     async fn ping(&self, to: String) -> ApiResult<Ping> {
-        let ((node, vtep, endpoint), behind_nat, probes) = {
-            let agent = self.agent.lock().await;
-            let target = underlay::ping_target(&to, &agent.state)?;
-            let node = agent.state.cluster().and_then(|cluster| cluster.nodes.get(&target.0));
-            (target, node.filter(|node| node.nat.is_behind()).cloned(), agent.underlay.probes().clone())
-        };
-        let rtt_us =
-            underlay::ping(&probes, vtep, behind_nat.as_ref()).await.map(|rtt| rtt.as_micros() as u64);
-        let mut problem = None;
-        if rtt_us.is_none() {
-            problem = Some(self.agent.lock().await.ping_problem(vtep, &node).await.into());
-        }
-        let endpoint_down = match (&endpoint, self.engine().await.membership()) {
-            (Some(id), Some(membership)) => membership.lacks_carrier(&node, id).await,
-            _ => false,
-        };
-        let (endpoint, mtu) = (endpoint.map(|id| id.to_string()), probes.status(vtep).mtu);
-        Ok(Ping { node, vtep: vtep.to_string(), rtt_us, mtu, problem, endpoint, endpoint_down })
+        self.ping_all(&to).await
     }
 
     async fn perf_serve(&self, serve: PerfServe) -> ApiResult<PerfServer> {
@@ -299,7 +285,8 @@ impl Control for Handle {
     }
 
     async fn ipam_reserve(&self, network: String, reserve: Reserve) -> ApiResult<IpamInfo> {
-        self.engine().await.ipam()?.reserve(&network, &reserve).await
+        let engine = self.engine().await;
+        engine.ipam()?.reserve(&self.network(network).await?.name, &reserve).await
     }
 
     async fn lease(&self, network: String, lease: Lease) -> ApiResult<Leased> {

@@ -25,7 +25,7 @@ use overlay_probe::Probes;
 pub(super) use self::{
     conflicts::{check_vni, equal_route, overlapping_route},
     nat::{replies_at, tunnelled},
-    paths::{ping, ping_target},
+    paths::{ping, probed_vtep},
     saved::{last_vtep, wait_for_underlay},
 };
 use self::{nat::NatPaths, saved::Saved, silence::Silence, vtep::VtepTracker};

@@ -295,7 +295,7 @@ pub(super) enum Node {
 
 #[derive(Debug, Args)]
 pub(super) struct Ping {
-    /// Node name, or the name, ID or address of an endpoint on the node
+    /// A node, or any name of containers, all of whose nodes must reply
     #[arg(value_name = "NODE|ENDPOINT")]
     pub(super) to: String,
     #[command(flatten)]

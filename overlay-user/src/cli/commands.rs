@@ -6,7 +6,7 @@ use super::{
     capture, check, connections, endpoint, explain, flows, key, kubernetes, network, output, perf, policy,
     publish, resource, route, secret, service, status, ui,
 };
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use clap::ValueEnum as _;
 use overlay_api::{
     client::{Client, TIMEOUT, segment},
@@ -152,9 +152,10 @@ async fn ipam(client: &Client, command: &Ipam) -> anyhow::Result<String> {
     match command {
         Ipam::Show { network, output } => {
             let mut infos: Vec<IpamInfo> = client.get("/v1/ipam").await?;
-            infos.retain(|info| network.as_ref().is_none_or(|network| info.network == *network));
-            if let (Some(network), true) = (network, infos.is_empty()) {
-                bail!("there is no network {network:?}; see `overlay network list`");
+            if let Some(name) = network {
+                let network: types::NetworkInfo =
+                    client.get(&format!("/v1/networks/{}", segment(name))).await?;
+                infos.retain(|info| info.network == network.name);
             }
             output::render(*output, &infos, |infos| output::ipam(infos))
         }

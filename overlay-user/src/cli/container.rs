@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     fs,
-    net::IpAddr,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
@@ -17,6 +16,7 @@ use overlay_host::{
     netlink::{container::Container, links::Link},
     netns::{self, NamespaceFds, NetnsError},
 };
+use overlay_model::names::resolve;
 use overlay_util::words::{is_shell_word, list, quoted, suggestion};
 
 /// The file of a network namespace, given by its path or by a name of `ip netns`. A file in the working directory wins.
@@ -38,11 +38,9 @@ pub(super) fn set_link(endpoint: &EndpointInfo, change: &str) -> Option<String> 
     Some(format!("in {}, run: ip link set {device} {change}", name(endpoint)))
 }
 
-/// The endpoints with this name, ID or address, or those of this Swarm service.
+/// The endpoints that a name stands for.
 pub(super) fn matching<'e>(endpoints: &'e [EndpointInfo], text: &str) -> Vec<&'e EndpointInfo> {
-    let is_named =
-        |endpoint: &&EndpointInfo| names(endpoint).chain(addresses(endpoint)).any(|name| name == text);
-    endpoints.iter().filter(is_named).collect()
+    resolve(endpoints, text).all
 }
 
 pub(super) fn names(endpoint: &EndpointInfo) -> impl Iterator<Item = &str> + Clone {
@@ -52,10 +50,6 @@ pub(super) fn names(endpoint: &EndpointInfo) -> impl Iterator<Item = &str> + Clo
 /// Its addresses, without prefix lengths.
 pub(super) fn addresses(endpoint: &EndpointInfo) -> impl Iterator<Item = &str> {
     endpoint.ips.iter().filter_map(|ip| ip.split('/').next())
-}
-
-pub(super) fn has_address(endpoint: &EndpointInfo, ip: IpAddr) -> bool {
-    addresses(endpoint).any(|own| own.parse() == Ok(ip))
 }
 
 /// The error for a name that is none of the known ones.

@@ -11,7 +11,7 @@ use overlay_api::{
     types::{self, LabelledEndpoint, NetworkInfo},
 };
 use overlay_host::{netlink::veth::disable_autoconf, netns};
-use overlay_model::cluster::Identity;
+use overlay_model::{cluster::Identity, names::resolve};
 use overlay_util::words::quoted;
 
 use super::{
@@ -27,10 +27,14 @@ pub(super) async fn run(client: &Client, command: &Endpoint) -> Result<String> {
         Endpoint::Add(args) => add(client, args).await,
         Endpoint::List(output) => resource::list(client, ENDPOINTS, *output, output::endpoints).await,
         Endpoint::Show(named) => {
-            let id = |LabelledEndpoint { info, .. }, name: &str| {
-                (info.name.as_deref() == Some(name)).then_some(info.id)
+            let ids = |all: &[LabelledEndpoint], name: &str| {
+                resolve(all.iter().map(|endpoint| &endpoint.info), name)
+                    .all
+                    .iter()
+                    .map(|info| info.id.clone())
+                    .collect()
             };
-            resource::show_all(client, ENDPOINTS, named, id, output::endpoint).await
+            resource::show_all(client, ENDPOINTS, named, ids, output::endpoint).await
         }
         Endpoint::Delete(Named { name, output }) => resource::delete(client, ENDPOINTS, name, *output).await,
     }

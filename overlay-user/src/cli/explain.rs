@@ -30,6 +30,9 @@ use self::{
 };
 use super::{agents::Agents, args::Explain, container, flows::describe, output::node_routing, table::fields};
 
+/// How many further containers with the name of the destination are probed.
+const MAX_NAMESAKES: usize = 7;
+
 /// The result.
 #[derive(Debug, Serialize)]
 pub(super) struct Explanation {
@@ -65,7 +68,7 @@ pub(super) async fn run(mut agents: Agents, args: &Explain) -> Result<Explanatio
     }
     let without_probe = |cause| Ok(Explanation::new(args.from.clone(), args.to.clone(), cause));
     let is_unknown = directory.lacks(&to);
-    let resolved = if is_unknown && dns::is_domain(&to) {
+    let resolved = if (is_unknown || directory.is_in_dns(&to)) && dns::is_domain(&to) {
         Some(dns::resolve(&agents, container::local(&directory.endpoints, &from)?[0], &to).await?)
     } else {
         None
@@ -91,7 +94,14 @@ pub(super) async fn run(mut agents: Agents, args: &Explain) -> Result<Explanatio
         Some(Resolved::Failed(cause)) => without_probe(cause),
         None => {
             let path = directory.path(&from, &to, args.port)?;
-            let found = follow(&mut agents, &directory, &path, &to).await?;
+            let mut found = follow(&mut agents, &directory, &path, &to).await?;
+            // A client may get any of them from DNS.
+            for other in directory.namesakes(&path, &to).into_iter().take(MAX_NAMESAKES) {
+                if found.is_reached() {
+                    found = follow(&mut agents, &directory, &directory.path(&from, other, args.port)?, &to)
+                        .await?;
+                }
+            }
             let caveats =
                 if found.is_reached() { names::caveats(&agents, &path, &to).await? } else { Vec::new() };
             Ok(Explanation { cause: found.cause.with_caveats(caveats), ..found })

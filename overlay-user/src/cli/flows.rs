@@ -45,11 +45,11 @@ pub(super) async fn run(agents: &Agents, args: &Flows) -> Result<String> {
         return render(args.output, &nodes.record(length, false).await?, recordings);
     }
     let mut flows = nodes.flows(agents).await?;
-    let args = &filter::resolve_names(agents, args, &flows).await?;
+    let filter = filter::Filter::new(agents, args, &flows).await?;
     if args.follow {
-        return follow(agents, args, nodes, flows).await;
+        return follow(agents, args, &filter, nodes, flows).await;
     }
-    flows.retain(|flow| filter::matches(args, flow));
+    flows.retain(|flow| filter.matches(flow));
     if let Some(losses) = losses(&nodes) {
         print_error(&losses);
     }
@@ -81,7 +81,13 @@ pub(super) fn losses(nodes: &Nodes) -> Option<String> {
 }
 
 /// Prints each flow when it changes, until standard output is closed.
-async fn follow(agents: &Agents, args: &Flows, mut nodes: Nodes, mut flows: Vec<Flow>) -> Result<String> {
+async fn follow(
+    agents: &Agents,
+    args: &Flows,
+    filter: &filter::Filter,
+    mut nodes: Nodes,
+    mut flows: Vec<Flow>,
+) -> Result<String> {
     let mut renewal = (!args.denied).then(Instant::now);
     let mut text = if args.output.format == Format::Table { rows::header_line() } else { String::new() };
     let (mut lost, mut warned_at) = (nodes.sum(|list| list.lost), Instant::now());
@@ -89,7 +95,7 @@ async fn follow(agents: &Agents, args: &Flows, mut nodes: Nodes, mut flows: Vec<
         if renewal.is_some_and(|due| due <= Instant::now()) {
             renewal = renew(&mut nodes).await?;
         }
-        for flow in flows.iter().filter(|flow| filter::matches(args, flow)) {
+        for flow in flows.iter().filter(|flow| filter.matches(flow)) {
             text += &line(args, flow)?;
         }
         match io::stdout().write_all(text.as_bytes()) {

@@ -39,11 +39,14 @@ pub(super) async fn run(client: &Client, command: &Policy) -> Result<String> {
             suggest::run(&Agents::connect(client.clone(), &args.remote).await?, args).await
         }
         Policy::Show(named) => {
-            let id = |policy: PolicyInfo, name: &str| {
-                let is_its = policy.name.split_once('.').is_some_and(|(_, service)| service == name);
-                (is_its && policy.text.has_rules()).then_some(policy.name)
+            let ids = |all: &[PolicyInfo], name: &str| {
+                let is_its = |policy: &&PolicyInfo| {
+                    policy.text.has_rules()
+                        && policy.name.split_once('.').is_some_and(|(_, service)| service == name)
+                };
+                all.iter().filter(is_its).map(|policy| policy.name.clone()).collect()
             };
-            resource::show_all(client, POLICIES, named, id, policy).await
+            resource::show_all(client, POLICIES, named, ids, policy).await
         }
         Policy::Delete(Named { name, output }) => {
             let found: PolicyInfo = client.get(&format!("{POLICIES}/{}", segment(name))).await?;

@@ -34,13 +34,12 @@ pub(super) async fn show<T: DeserializeOwned + Serialize>(
     render(*output, &item, to_text)
 }
 
-/// Like `show`, for a name that a container or Swarm service has in each of its networks. `id_if_named` picks the
-/// items. Several are rendered as a list.
+/// Like `show`, for a name that several items may have. `ids` picks those, which are rendered as a list.
 pub(super) async fn show_all<T: DeserializeOwned + Serialize>(
     client: &Client,
     collection: &str,
     named: &Named,
-    id_if_named: fn(T, &str) -> Option<String>,
+    ids: fn(&[T], &str) -> Vec<String>,
     to_text: fn(&T) -> String,
 ) -> Result<String> {
     let result = show(client, collection, named, to_text).await;
@@ -51,10 +50,8 @@ pub(super) async fn show_all<T: DeserializeOwned + Serialize>(
         return result;
     }
     let mut items = Vec::new();
-    for item in client.get::<Vec<T>>(collection).await? {
-        if let Some(id) = id_if_named(item, &named.name) {
-            items.push(client.get::<T>(&format!("{collection}/{}", segment(&id))).await?);
-        }
+    for id in ids(&client.get::<Vec<T>>(collection).await?, &named.name) {
+        items.push(client.get::<T>(&format!("{collection}/{}", segment(&id))).await?);
     }
     render(named.output, &items, |items| items.iter().map(to_text).collect::<Vec<_>>().join("\n"))
 }

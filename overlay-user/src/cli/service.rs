@@ -8,6 +8,7 @@ use overlay_api::{
     server::EditOptions,
     types::{self, BackendState, PortInfo, PublishedInfo, ServiceCreate, ServiceInfo},
 };
+use overlay_model::names::resolve;
 
 use super::{
     args::{Named, Service, ServiceAdd, ServiceUpdate},
@@ -57,8 +58,10 @@ pub(super) async fn run(client: &Client, command: &Service) -> Result<String> {
         }
         Service::List(output) => resource::list(client, "/v1/services", *output, services).await,
         Service::Show(named) => {
-            let id = |service: ServiceInfo, name: &str| (service.name == name).then_some(service.id);
-            resource::show_all(client, "/v1/services", named, id, service).await
+            let ids = |all: &[ServiceInfo], name: &str| {
+                resolve(all, name).all.iter().map(|service| service.id.clone()).collect()
+            };
+            resource::show_all(client, "/v1/services", named, ids, service).await
         }
         Service::Delete(named) => delete(client, named).await,
     }

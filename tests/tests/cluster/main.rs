@@ -14,6 +14,7 @@ mod full;
 mod hostile;
 mod join;
 mod killed;
+mod names;
 mod neighbors;
 mod node_ports;
 mod partition;

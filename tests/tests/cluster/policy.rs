@@ -84,7 +84,7 @@ fn a_name_that_matches_nothing_gets_a_warning() {
         assert!(output.status.success(), "{output:?}");
         [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("text"))
     };
-    let [table, warnings] = add("db", "all, 10.0.0.1-10.0.0.3, example.com, network:bleu");
+    let [table, warnings] = add("dbb", "all, 10.0.0.1-10.0.0.3, example.com, network:bleu");
     assert!(table.contains("enforce (no endpoints)"), "{table}");
     for remedy in
         ["\"endpoint:db\"", "\"any\"", "\"10.0.0.1/32, 10.0.0.2/31\"", "DNS names", "\"network:blue\""]

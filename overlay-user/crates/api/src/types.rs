@@ -9,6 +9,7 @@ mod docker;
 mod dump;
 mod flow;
 mod ipam;
+mod names;
 mod network;
 mod perf;
 mod policy;

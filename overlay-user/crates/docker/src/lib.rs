@@ -51,7 +51,6 @@ pub use self::{
     diagnosis::absent_nodes,
     gc::{GcError, Leftover, collect},
     host::HostOps,
-    names::MAX_NAME,
     plugin::run as run_plugin,
     settings::PluginSettings,
     socket::run as run_socket,

@@ -37,7 +37,7 @@ const SHORT_DEBOUNCE: Duration = Duration::from_millis(25);
 /// Delay before reconnecting to an unreachable engine.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum length of a name in the cluster: one DNS label.
-pub const MAX_NAME: usize = 63;
+const MAX_NAME: usize = 63;
 
 /// Keeps the agent's names in sync forever.
 pub(super) async fn run<A: AgentApi>(engine: Dockerd, driver: Arc<Driver<A>>) {

@@ -8,6 +8,7 @@ pub mod config;
 pub mod datapath;
 mod deprecated;
 pub mod multicast;
+pub mod names;
 pub mod nat;
 pub mod paths;
 pub mod problem;

@@ -6,10 +6,12 @@ use overlay_api::{
     server::{ApiError, ApiResult, Control as _},
     types::{ConnectionList, ConnectionQuery},
 };
-use overlay_model::cluster::ServiceId;
 
-use super::{Handle, only_match};
-use crate::agent::report::{ConnectionCollector, Filter};
+use super::Handle;
+use crate::{
+    agent::report::{ConnectionCollector, Filter},
+    engine::request,
+};
 
 impl Handle {
     pub(super) async fn list_connections(&self, query: ConnectionQuery) -> ApiResult<ConnectionList> {
@@ -21,8 +23,8 @@ impl Handle {
         if let Some(endpoint) = &query.endpoint {
             filter.endpoint = Some(self.find_endpoint(endpoint).await?);
         }
-        if let Some(service) = &query.service {
-            filter.service = Some(self.find_service(service).await?);
+        if let Some(service) = query.service {
+            filter.service = Some(request::parse_service_id(&self.service(service).await?.id)?);
         }
         let scan = Arc::clone(&self.connection_scan).lock_owned().await;
         let (table, translated, mut collector) = {
@@ -47,15 +49,5 @@ impl Handle {
         listed
             .await
             .unwrap_or_else(|error| Err(ApiError::failed(format!("the agent failed: {error}; see its log"))))
-    }
-
-    /// Finds a service that is in effect, by ID or unique name.
-    async fn find_service(&self, name: &str) -> ApiResult<ServiceId> {
-        let agent = self.agent.lock().await;
-        let ids = || agent.state.cluster().into_iter().flat_map(|cluster| cluster.services.keys());
-        match ids().find(|id| id.to_string() == name) {
-            Some(id) => Ok(id.clone()),
-            None => only_match(ids().filter(|id| id.name() == name), "service", name).cloned(),
-        }
     }
 }

@@ -54,7 +54,7 @@ impl Handle {
             Edit::PutPolicy(create) => {
                 self.resolve_network(&mut create.text.network).await?;
                 create.text.normalize();
-                self.check_policy(create).await?;
+                self.admit_policy(create).await?;
             }
             Edit::DeletePolicy(name) => {
                 *name = self.find_policy(name).await?.name;
@@ -107,8 +107,11 @@ impl Handle {
     }
 
     /// Replaces a network's label with its name.
-    async fn resolve_network(&self, name: &mut String) -> ApiResult<()> {
-        *name = self.network(name.clone()).await?.name;
+    pub(super) async fn resolve_network(&self, name: &mut String) -> ApiResult<()> {
+        if !self.agent.lock().await.state.cluster().is_some_and(|cluster| cluster.networks.contains_key(name))
+        {
+            *name = self.network(name.clone()).await?.name;
+        }
         Ok(())
     }
 

@@ -1,13 +1,16 @@
 //! Adds and deletes endpoints, and publishes their ports. These handlers release the agent's lock while they wait.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use overlay_api::{
     server::{ApiError, ApiResult},
     types::{EndpointAdd, PortsPublish},
 };
 use overlay_host::netns::NamespaceFds;
-use overlay_model::cluster::{EndpointId, policy::STARTING_LABEL};
+use overlay_model::{
+    cluster::{Endpoint, EndpointId, policy::STARTING_LABEL},
+    names,
+};
 use tokio::time::{Instant, sleep};
 
 use super::Handle;
@@ -23,7 +26,7 @@ const EGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const HOST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Handle {
-    /// Finds an endpoint by its ID, or by its name if that is unique.
+    /// Finds an endpoint by its ID, or by any name that no other has.
     pub(super) async fn find_endpoint(&self, id: &str) -> ApiResult<EndpointId> {
         let agent = self.agent.lock().await;
         let endpoints = agent.state.cluster().map(|cluster| &cluster.endpoints);
@@ -33,9 +36,8 @@ impl Handle {
         {
             return Ok(id);
         }
-        let all = endpoints.into_iter().flatten();
-        let named = all.filter(|(_, endpoint)| endpoint.name.as_deref() == Some(id));
-        super::only_match(named.map(|(id, _)| id), "endpoint", id).cloned()
+        let found = names::resolve(endpoints.into_iter().flat_map(BTreeMap::values), id);
+        super::only_match(found.all.into_iter().map(Endpoint::id), "endpoint", id)
     }
 
     /// Attaches a container to a new endpoint, or to a declared one if the engine creates none.

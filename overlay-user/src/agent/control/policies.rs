@@ -13,6 +13,7 @@ use overlay_model::{
         error::MembershipError as EditError,
         policy::{Policy, PolicyText, Rule, Selector},
     },
+    names,
     tables::{
         policy::{PolicyId, counters},
         state::State,
@@ -72,8 +73,8 @@ impl PolicyControl for Handle {
 }
 
 impl Handle {
-    /// Validates a new policy, whose network is given by name.
-    pub(super) async fn check_policy(&self, create: &PolicyCreate) -> ApiResult<()> {
+    /// Validates a new policy, whose network is given by name, and makes it name the containers that it means.
+    pub(super) async fn admit_policy(&self, create: &mut PolicyCreate) -> ApiResult<()> {
         if create.managed {
             let id = create.name.parse::<ServiceId>().ok().filter(|id| id.network() == create.text.network);
             return id.map(drop).ok_or_else(|| {
@@ -82,7 +83,14 @@ impl Handle {
         }
         check_name(&create.name, false).map_err(ApiError::invalid)?;
         let policy = create.text.parse(create.stack.as_deref()).map_err(EditError::Policy)?;
+        // The same command may have run before its containers existed.
+        create.replace |= self.policies().await?.iter().any(|stored| {
+            (&stored.name, &stored.text, &stored.stack) == (&create.name, &create.text, &create.stack)
+        });
         let agent = self.agent.lock().await;
+        if create.stack.is_none() {
+            agent.state.name_containers(&create.name, &mut create.text).map_err(ApiError::conflict)?;
+        }
         agent.state.network(&policy.network).map_or(Ok(()), |network| check_egress(&policy, network))
     }
 
@@ -90,13 +98,9 @@ impl Handle {
     async fn container_policy(&self, name: &str) -> Option<String> {
         let agent = self.agent.lock().await;
         let cluster = agent.state.cluster()?;
-        let all = cluster.policies.iter().filter_map(|(own, policy)| {
-            let Selector::Id(id) = &policy.subjects else { return None };
-            Some((own, cluster.endpoints.get(id)?))
-        });
-        let named =
-            all.filter(|(_, it)| it.name.as_deref() == Some(name) || it.workload().as_deref() == Some(name));
-        named.min_by_key(|(_, endpoint)| endpoint.node != agent.state.node_name()).map(|(own, _)| own.clone())
+        let mut found = names::resolve(cluster.endpoints.values(), name).all;
+        found.sort_by_key(|endpoint| endpoint.node != agent.state.node_name());
+        found.into_iter().find_map(Endpoint::label_policy).map(|(name, _)| name)
     }
 
     /// Finds a policy by its name, by its container or Compose service, or by its Swarm service if that is unique.

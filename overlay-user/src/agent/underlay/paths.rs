@@ -9,7 +9,7 @@ use std::{
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::netlink::lookup::{Resolution, resolution};
 use overlay_model::{
-    cluster::{Endpoint, EndpointId, Node, NodeKind},
+    cluster::{Node, NodeKind},
     problem::{Problem, ProblemCode},
     tables::{
         event::{Framing, Underlay},
@@ -311,28 +311,17 @@ impl UnderlayManager {
     }
 }
 
-/// Resolves the argument of `overlay ping`, a node or an endpoint, to a node's name and VTEP address, and the endpoint.
-pub(in crate::agent) fn ping_target(
-    to: &str,
-    state: &State,
-) -> ApiResult<(String, IpAddr, Option<EndpointId>)> {
-    let missing =
-        || ApiError::not_found(format!("there is no live node or endpoint {to:?}; see `overlay node list`"));
+/// The address at which another node replies to probes.
+pub(in crate::agent) fn probed_vtep(name: &str, state: &State) -> ApiResult<IpAddr> {
+    let missing = || {
+        ApiError::not_found(format!("there is no live node or endpoint {name:?}; see `overlay node list`"))
+    };
     let (Some(cluster), Some(underlay)) = (state.cluster(), state.underlay()) else {
         return Err(ApiError::unavailable("the cluster is not known yet; try again"));
     };
-    let find_endpoint = || {
-        let matches = |(id, endpoint): &(&EndpointId, &Endpoint)| {
-            let ip = to.parse().is_ok_and(|ip: IpAddr| endpoint.ips.contains(&ip));
-            ip || endpoint.name.as_deref() == Some(to) || id.to_string() == to
-        };
-        cluster.endpoints.iter().find(matches)
-    };
-    let endpoint = if cluster.nodes.contains_key(to) { None } else { find_endpoint() };
-    let name = endpoint.map_or(to, |(_, endpoint)| endpoint.node.as_str());
     let node = cluster.nodes.get(name).ok_or_else(missing)?;
     if name == state.node_name() {
-        return Err(ApiError::invalid(format!("{to:?} is on this node; name one on another node")));
+        return Err(ApiError::invalid(format!("{name:?} is on this node; name one on another node")));
     }
     if node.kind == NodeKind::External {
         return Err(ApiError::invalid(format!(
@@ -341,7 +330,7 @@ pub(in crate::agent) fn ping_target(
     }
     let no_route = || ApiError::conflict(format!("there is no route to node {name:?}; see `ip route`"));
     let vtep = state.probed_address(node).filter(|vtep| underlay.next_hops.contains_key(vtep));
-    Ok((name.to_owned(), vtep.ok_or_else(no_route)?, endpoint.map(|(id, _)| id.clone())))
+    vtep.ok_or_else(no_route)
 }
 
 /// Probes a node. Returns the round-trip time, or `None` after a timeout or if the node is behind NAT and another replies.

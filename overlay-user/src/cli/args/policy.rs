@@ -8,7 +8,7 @@ use super::{Named, Output, Remote};
 
 const ADD_HELP: &str = "\
 RULES is `none`, or rules separated by commas. A rule is a PEER, then its PORTs separated by spaces or commas; without ports it covers all traffic.
-PEER is a service's name, stack:NAME, label:NAME, endpoint:NAME, compose:PROJECT[/SERVICE], container-label:KEY=VALUE, network:NAME, an address, a prefix, nodes, outside or any.
+PEER is the name of a service or a container, stack:NAME, label:NAME, endpoint:NAME, compose:PROJECT[/SERVICE], container-label:KEY=VALUE, network:NAME, an address, a prefix, nodes, outside or any.
 PORT is N[-M][/tcp|/udp|/sctp] or icmp.
 
 Example: overlay policy add db --network blue --for label:db --allow-from 'label:app 5432'

@@ -10,6 +10,7 @@ use overlay_api::{
     },
 };
 use overlay_host::traffic::{Outcome, Probe};
+use overlay_model::names::Named as _;
 use overlay_model::problem::Setup;
 use tokio::time::sleep;
 
@@ -20,12 +21,7 @@ use super::{
     probe::{Observation, Prober, Request},
     traces::Traces,
 };
-use crate::cli::{
-    agents::Agents,
-    container::{self, has_address},
-    flows::Nodes,
-    output::print_error,
-};
+use crate::cli::{agents::Agents, container, flows::Nodes, output::print_error};
 
 /// How long the nodes record for one probe.
 const RECORDING: Duration = Duration::from_secs(15);
@@ -239,7 +235,7 @@ async fn tracked_backend(agents: &Agents, path: &Path, port: u16) -> Result<Opti
     let own = list.connections.into_iter().find(|connection| {
         connection.source.port() == port
             && Some(connection.destination.port()) == path.probe.port()
-            && has_address(&path.from, connection.source.ip())
+            && path.from.has_address(connection.source.ip())
     });
     Ok(own.map(|connection| connection.backend))
 }

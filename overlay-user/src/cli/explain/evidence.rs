@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use overlay_api::types::{EndpointInfo, Flow, FlowVerdict, Problem, TraceReport};
 use overlay_common::{DropReason, MacAddr};
 use overlay_host::traffic::{BlackHole, Losses, Outcome, Probe};
+use overlay_model::names::Named as _;
 use overlay_model::{cluster::policy::PolicyText, problem::Setup};
 
 use super::{path::Path, probe::Observation};
-use crate::cli::container::has_address;
 
 /// The results of a probe.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl Evidence {
     /// The endpoint that the probe was sent to.
     pub(super) fn server<'p>(&self, path: &'p Path) -> Option<&'p EndpointInfo> {
         let was_chosen = |server: &&EndpointInfo| {
-            self.backend.is_some_and(|backend| has_address(server, backend.ip()))
+            self.backend.is_some_and(|backend| server.has_address(backend.ip()))
                 || self.flows.iter().any(|flow| flow.destination.endpoint.as_ref() == Some(&server.id))
         };
         path.servers
@@ -96,7 +96,7 @@ impl Evidence {
 
     pub(super) fn is_delivered(&self, path: &Path) -> bool {
         // A hairpinned connection has no flow.
-        self.backend.is_some_and(|backend| has_address(&path.from, backend.ip()))
+        self.backend.is_some_and(|backend| path.from.has_address(backend.ip()))
             || self.server(path).is_some_and(|server| self.flows.iter().any(|flow| flow.node == server.node))
     }
 

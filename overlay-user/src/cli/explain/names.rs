@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use overlay_host::traffic::Probe;
+use overlay_model::names::Named as _;
 
 use super::{
     Explanation,
@@ -47,7 +48,7 @@ pub(super) async fn caveats(agents: &Agents, path: &Path, to: &str) -> Result<Ve
     let from = container::name(&path.from);
     let is_destination = |ip: IpAddr| {
         let vips = path.service.iter().flat_map(|service| &service.vips);
-        path.servers.iter().any(|server| container::has_address(server, ip))
+        path.servers.iter().any(|server| server.has_address(ip))
             || vips.into_iter().any(|vip| vip.parse() == Ok(ip))
     };
     let warning = match dns::resolve(agents, &path.from, to).await? {

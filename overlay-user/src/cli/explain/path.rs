@@ -8,6 +8,7 @@ use overlay_api::types::{
     EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, PublishedInfo, RouteInfo, ServiceInfo,
 };
 use overlay_host::traffic::Probe;
+use overlay_model::names::{Kind, Named as _, resolve};
 use overlay_util::words::quoted;
 
 use crate::cli::{
@@ -80,7 +81,16 @@ impl Directory {
     pub(super) fn lacks(&self, text: &str) -> bool {
         !self.is_external(text)
             && container::matching(&self.endpoints, text).is_empty()
-            && !self.services.iter().any(|service| is_named(service, text))
+            && resolve(&self.services, text).all.is_empty()
+    }
+
+    /// Whether only the DNS server of a network gives an endpoint or a service this name.
+    pub(super) fn is_in_dns(&self, text: &str) -> bool {
+        let (endpoints, services) = (resolve(&self.endpoints, text), resolve(&self.services, text));
+        let of_services = services.all.iter().map(|service| &service.network);
+        let mut networks = endpoints.all.iter().map(|endpoint| &endpoint.network).chain(of_services);
+        endpoints.kind.into_iter().chain(services.kind).min() == Some(Kind::Dns)
+            && networks.any(|name| self.networks.iter().any(|network| network.dns && network.name == *name))
     }
 
     /// Whether this is an address outside all networks.
@@ -93,7 +103,7 @@ impl Directory {
     pub(super) fn detour(&self, path: &Path, mac: &str) -> Option<String> {
         let receiver =
             self.endpoints.iter().find(|other| other.network == path.from.network && other.mac == mac)?;
-        (!path.servers.is_empty() && !container::has_address(receiver, path.address))
+        (!path.servers.is_empty() && !receiver.has_address(path.address))
             .then(|| container::name(receiver).to_owned())
     }
 
@@ -116,11 +126,14 @@ impl Directory {
         if !container::is_one(&clients) {
             return Err(container::ambiguous(from, &clients));
         }
-        let services = self.services.iter().filter(|service| is_named(service, to)).filter_map(|service| {
+        let (mut services, endpoints) = (resolve(&self.services, to), resolve(&self.endpoints, to));
+        if endpoints.kind.is_some() && (endpoints.kind < services.kind || to.starts_with("tasks.")) {
+            services.all.clear();
+        }
+        let services = services.all.into_iter().filter_map(|service| {
             Some((&service.network, service.vips.first()?.as_str(), Some(service), None))
         });
-        let endpoints = container::matching(&self.endpoints, to).into_iter();
-        let endpoints = endpoints.filter_map(|endpoint| {
+        let endpoints = endpoints.all.into_iter().filter_map(|endpoint| {
             Some((&endpoint.network, addresses(endpoint).next()?, None, Some(endpoint)))
         });
         let pairs =
@@ -157,6 +170,16 @@ impl Directory {
             node: None,
             is_published: false,
         })
+    }
+
+    /// The IDs of the other endpoints in the destination's network that have its name.
+    pub(super) fn namesakes(&self, path: &Path, to: &str) -> Vec<&str> {
+        let ([server], None) = (&path.servers[..], &path.service) else { return Vec::new() };
+        let others = container::matching(&self.endpoints, to).into_iter();
+        others
+            .filter(|other| other.network == server.network && other.id != server.id)
+            .map(|other| &*other.id)
+            .collect()
     }
 
     /// The path to an address that no endpoint or service has.
@@ -208,10 +231,6 @@ impl Directory {
     }
 }
 
-fn is_named(service: &ServiceInfo, text: &str) -> bool {
-    service.name == text || service.id == text || service.vips.iter().any(|vip| vip == text)
-}
-
 /// Whether an address is in a subnet of a network.
 pub(super) fn contains(network: &NetworkInfo, address: IpAddr) -> bool {
     network.subnets.iter().any(|subnet| subnet.parse::<IpNet>().is_ok_and(|subnet| subnet.contains(&address)))
@@ -240,17 +259,16 @@ impl Path {
     pub(super) fn is_forwarded(&self, flow: &Flow, source_port: u16) -> bool {
         self.node.is_some()
             && (flow.source.port, flow.protocol.as_str()) == (Some(source_port), self.probe.protocol())
-            && flow.source.ip.is_some_and(|ip| container::has_address(&self.from, ip))
+            && flow.source.ip.is_some_and(|ip| self.from.has_address(ip))
     }
 
     /// Whether a flow is the probe's, or that of a packet which the probe depends on.
     pub(super) fn has(&self, flow: &Flow) -> bool {
         let is_client = |endpoint: &Option<String>, ip: Option<IpAddr>| {
             // Another node knows no endpoint of a pod.
-            endpoint.as_ref().map_or_else(
-                || ip.is_some_and(|ip| container::has_address(&self.from, ip)),
-                |id| *id == self.from.id,
-            )
+            endpoint
+                .as_ref()
+                .map_or_else(|| ip.is_some_and(|ip| self.from.has_address(ip)), |id| *id == self.from.id)
         };
         let is_server = |endpoint: &Option<String>, ip| {
             ip == Some(self.address)

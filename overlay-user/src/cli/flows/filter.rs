@@ -1,25 +1,100 @@
 //! The filters of `overlay flows`.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     time::{Duration, SystemTime},
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ipnet::IpNet;
 use overlay_api::types::{Flow, FlowPeer, FlowVerdict, NetworkInfo, NodeInfo};
+use overlay_model::names::resolve;
 
-use crate::cli::{agents::Agents, args::Flows, container::unknown};
+use crate::cli::{
+    agents::Agents,
+    args::Flows,
+    container::{self, unknown},
+};
 
-pub(super) fn matches(args: &Flows, flow: &Flow) -> bool {
-    let is_destination = |to: &String| is_peer(to, &flow.destination) || flow.service.as_ref() == Some(to);
-    args.from.as_ref().is_none_or(|from| is_peer(from, &flow.source))
-        && args.to.as_ref().is_none_or(is_destination)
-        && args.port.is_none_or(|port| flow.destination.port == Some(port))
-        && args.network.as_ref().is_none_or(|network| flow.network.as_ref() == Some(network))
-        && !(args.denied && flow.verdict == FlowVerdict::Allowed)
-        && is_within(flow, args.since)
+/// The filters, with their names resolved.
+pub(super) struct Filter {
+    args: Flows,
+    /// The IDs of the endpoints and the names of the services that `--from` and `--to` stand for, if flows do not have that name.
+    meant: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Filter {
+    /// Refuses a name that neither a flow nor the cluster has, because an empty list would read as "nothing was dropped".
+    /// Under Kubernetes, a name without a namespace gets the current one.
+    pub(super) async fn new(agents: &Agents, args: &Flows, flows: &[Flow]) -> Result<Self> {
+        let (mut args, mut meant) = (args.clone(), BTreeMap::new());
+        let of_flows = flows
+            .iter()
+            .flat_map(|flow| names(&flow.source).chain(names(&flow.destination)).chain(&flow.service));
+        let recorded: BTreeSet<&str> = of_flows.map(String::as_str).collect();
+        for peer in [&mut args.from, &mut args.to].into_iter().flatten().filter(|peer| prefix(peer).is_none())
+        {
+            let nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
+            let (endpoints, services) = (agents.endpoints().await?, agents.services().await?);
+            let mut known = recorded.clone();
+            known.extend(endpoints.iter().flat_map(container::names));
+            known.extend(
+                services.iter().map(|service| &*service.name).chain(nodes.iter().map(|node| &*node.name)),
+            );
+            *peer = agents.qualify(peer, |name| known.contains(name));
+            if !known.contains(peer.as_str()) {
+                let ids = resolve(&endpoints, peer).all.into_iter().map(|endpoint| endpoint.id.clone());
+                let all: BTreeSet<_> = ids
+                    .chain(resolve(&services, peer).all.into_iter().map(|service| service.name.clone()))
+                    .collect();
+                ensure!(!all.is_empty(), unknown("container, service or node", peer, known));
+                meant.insert(peer.clone(), all);
+            }
+        }
+        // A flow to a VIP has the address of the backend.
+        if let Some(vip) = args.to.as_ref().filter(|to| to.parse::<IpAddr>().is_ok()) {
+            let services = agents.services().await?;
+            meant.insert(
+                vip.clone(),
+                resolve(&services, vip).all.iter().map(|service| service.name.clone()).collect(),
+            );
+        }
+        if let Some(name) = &mut args.network {
+            let networks: Vec<NetworkInfo> = agents.home.get("/v1/networks").await?;
+            // Flows have a network's label.
+            if let Some(label) = networks
+                .iter()
+                .find(|network| network.name == *name)
+                .and_then(|network| network.label.as_ref())
+            {
+                name.clone_from(label);
+            }
+            let current = networks.iter().map(|network| network.label.as_deref().unwrap_or(&network.name));
+            let known: BTreeSet<_> =
+                current.chain(flows.iter().filter_map(|flow| flow.network.as_deref())).collect();
+            ensure!(known.contains(name.as_str()), unknown("network", name, known));
+        }
+        Ok(Self { args, meant })
+    }
+
+    pub(super) fn matches(&self, flow: &Flow) -> bool {
+        let args = &self.args;
+        args.from.as_ref().is_none_or(|from| self.is_peer(from, &flow.source, None))
+            && args.to.as_ref().is_none_or(|to| self.is_peer(to, &flow.destination, flow.service.as_ref()))
+            && args.port.is_none_or(|port| flow.destination.port == Some(port))
+            && args.network.as_ref().is_none_or(|network| flow.network.as_ref() == Some(network))
+            && !(args.denied && flow.verdict == FlowVerdict::Allowed)
+            && is_within(flow, args.since)
+    }
+
+    fn is_peer(&self, text: &str, peer: &FlowPeer, service: Option<&String>) -> bool {
+        prefix(text).zip(peer.ip).is_some_and(|(prefix, ip)| prefix.contains(&ip))
+            || match self.meant.get(text) {
+                Some(meant) => peer.endpoint.iter().chain(service).any(|name| meant.contains(name)),
+                None => names(peer).chain(service).any(|name| name == text),
+            }
+    }
 }
 
 /// Whether a flow was last seen within this time.
@@ -28,58 +103,12 @@ pub(in crate::cli) fn is_within(flow: &Flow, time: Option<Duration>) -> bool {
     time.is_none_or(|time| now.saturating_sub(flow.last_seen) <= time.as_secs())
 }
 
-fn is_peer(text: &str, peer: &FlowPeer) -> bool {
-    match prefix(text) {
-        Some(prefix) => peer.ip.is_some_and(|ip| prefix.contains(&ip)),
-        None => names(peer).any(|name| name == text),
-    }
-}
-
 fn prefix(text: &str) -> Option<IpNet> {
     text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()
 }
 
 fn names(peer: &FlowPeer) -> impl Iterator<Item = &String> {
     [&peer.name, &peer.task_of, &peer.endpoint, &peer.node].into_iter().flatten()
-}
-
-/// Refuses a name that neither a flow nor the cluster has, because an empty list would read as "nothing was dropped".
-/// Under Kubernetes, a name without a namespace gets the current one.
-pub(super) async fn resolve_names(agents: &Agents, args: &Flows, flows: &[Flow]) -> Result<Flows> {
-    let mut args = args.clone();
-    let of_flow = |flow: &Flow| {
-        names(&flow.source).chain(names(&flow.destination)).chain(&flow.service).cloned().collect::<Vec<_>>()
-    };
-    let mut known: BTreeSet<String> = flows.iter().flat_map(of_flow).collect();
-    for peer in [&mut args.from, &mut args.to].into_iter().flatten().filter(|peer| prefix(peer).is_none()) {
-        if !known.contains(peer) {
-            known.extend(cluster_names(agents).await?);
-        }
-        *peer = agents.qualify(peer, |name| known.contains(name));
-        check("container, service or node", peer, &known)?;
-    }
-    if let Some(network) = &args.network {
-        let networks: Vec<NetworkInfo> = agents.home.get("/v1/networks").await?;
-        let current = networks.into_iter().map(|network| network.label.unwrap_or(network.name));
-        check(
-            "network",
-            network,
-            &current.chain(flows.iter().filter_map(|flow| flow.network.clone())).collect(),
-        )?;
-    }
-    Ok(args)
-}
-
-async fn cluster_names(agents: &Agents) -> Result<Vec<String>> {
-    let nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
-    let endpoints =
-        agents.endpoints().await?.into_iter().flat_map(|info| [info.name, info.service, Some(info.id)]);
-    let services = agents.services().await?.into_iter().map(|service| service.name);
-    Ok(endpoints.flatten().chain(services).chain(nodes.into_iter().map(|node| node.name)).collect())
-}
-
-fn check(kind: &str, name: &str, known: &BTreeSet<String>) -> Result<()> {
-    if known.contains(name) { Ok(()) } else { Err(unknown(kind, name, known.iter().map(String::as_str))) }
 }
 
 #[cfg(test)]
@@ -96,7 +125,7 @@ mod tests {
         let matches = |flags: &str| {
             let cli = Cli::parse_from(format!("overlay flows {flags}").split_whitespace());
             let Command::Flows(args) = cli.command else { panic!("another command") };
-            matches(&args, &flow)
+            Filter { args, meant: BTreeMap::new() }.matches(&flow)
         };
         for flags in
             ["", "--from web --to db --port 5432 --network blue", "--to sql", "--from h1 --to 10.1.0.0/24"]

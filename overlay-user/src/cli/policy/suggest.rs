@@ -12,7 +12,7 @@ use crate::{
     cli::{
         agents::Agents,
         args::{PolicySuggest, SuggestFormat},
-        container::unknown,
+        container::{self, unknown},
         flows::{self, Node, Nodes},
         table::sanitize,
     },
@@ -56,7 +56,10 @@ pub(super) async fn run(agents: &Agents, args: &PolicySuggest) -> Result<String>
         ensure!(!all.is_empty(), "only Swarm services take labels, and none was seen; use --format command");
     }
     if let Some(wanted) = &args.subjects {
-        let is_wanted = |policy: &PolicyText| policy.subjects == *wanted || name(policy) == wanted;
+        let endpoints = agents.endpoints().await?;
+        let mut meant = vec![wanted.as_str()];
+        meant.extend(container::matching(&endpoints, wanted).into_iter().flat_map(container::names));
+        let is_wanted = |policy: &PolicyText| policy.subjects == *wanted || meant.contains(&name(policy));
         ensure!(
             all.iter().any(is_wanted),
             unknown("recorded container or service", wanted, all.iter().map(name))

@@ -6,8 +6,9 @@ use overlay_api::{
     server::{ApiError, ApiResult},
     types::{PortInfo, ServiceCreate, ServicePut, ServiceUpdate},
 };
-use overlay_model::cluster::{
-    Cluster, EndpointId, Service, ServiceEdit, ServiceId, ServicePort, policy::Selector,
+use overlay_model::{
+    cluster::{Cluster, EndpointId, Service, ServiceEdit, ServiceId, ServicePort, policy::Selector},
+    names,
 };
 use overlay_util::words::quoted;
 
@@ -126,18 +127,14 @@ fn port(port: &PortInfo) -> ApiResult<ServicePort> {
     Ok(ServicePort { protocol, port: port.port, target: port.target })
 }
 
-/// Resolves a backend given by address, endpoint ID or endpoint name. A backend given by address need not
-/// exist yet.
+/// Resolves a backend by any of its names. One that is given by address need not exist yet.
 fn backend(cluster: &Cluster, network: &str, text: &str) -> ApiResult<IpAddr> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         let checked = cluster.networks.get(network).map_or(Ok(()), |network| network.check_address(ip));
         return checked.map(|()| ip).map_err(|message| ApiError::invalid(format!("--endpoint: {message}")));
     }
-    let id: Option<EndpointId> = text.parse().ok();
-    let matches = |(own, name): (&EndpointId, Option<&str>)| id.as_ref() == Some(own) || name == Some(text);
-    let found =
-        cluster.endpoints_of(network).filter(|(id, endpoint)| matches((id, endpoint.name.as_deref())));
-    let found: Vec<IpAddr> = found.filter_map(|(_, endpoint)| endpoint.ips.first().copied()).collect();
+    let found = names::resolve(cluster.endpoints_of(network).map(|(_, endpoint)| endpoint), text);
+    let found: Vec<IpAddr> = found.all.iter().filter_map(|endpoint| endpoint.ips.first().copied()).collect();
     match found.as_slice() {
         [ip] => Ok(*ip),
         [] => Err(ApiError::not_found(format!(

@@ -201,9 +201,12 @@ impl Replicated for PolicyRecord {
         self.policy.as_ref()
     }
 
-    /// On equal stamps the replica with a history wins, because earlier versions drop it.
+    /// On equal stamps the more complete replica wins, because earlier versions drop the history and one of two subjects.
     fn supersedes(&self, other: &Self) -> bool {
-        (&self.stamp, self.history.is_some()) > (&other.stamp, other.history.is_some())
+        let known = |record: &Self| {
+            (record.history.is_some(), record.value().map(|policy| policy.text.subjects.len()))
+        };
+        (&self.stamp, known(self)) > (&other.stamp, known(other))
     }
 
     fn record(&self) -> Record {

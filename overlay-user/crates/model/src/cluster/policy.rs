@@ -153,7 +153,7 @@ impl Policy {
         let rules = [&self.ingress, &self.egress].into_iter().flat_map(Rules::iter);
         let peers =
             rules.filter_map(|rule| if let Peer::Endpoints(peers) = &rule.peer { Some(peers) } else { None });
-        std::iter::once(&self.subjects).chain(peers)
+        self.subjects.parts().iter().chain(peers)
     }
 
     /// Whether it enforces a deny rule that an operator wrote.

@@ -36,7 +36,7 @@ impl Route {
     /// Fails unless the server's address belongs to its node. `client` is the local end of the stream.
     pub(super) fn find(agent: &Agent, connect: &PerfConnect, client: Option<SocketAddr>) -> ApiResult<Self> {
         let (PerfConnect { test, server }, state) = (connect, &agent.state);
-        let (name, vtep, _) = underlay::ping_target(&test.node, state)?;
+        let (name, vtep) = (test.node.clone(), underlay::probed_vtep(&test.node, state)?);
         let unknown = || {
             let (ip, node) = (server.ip(), quoted(&name));
             ApiError::conflict(format!("{ip} is no known address of node {node}; see `overlay status`"))

@@ -42,6 +42,7 @@ pub struct StoredPolicy {
     /// The VNI of its network at the time, so that it does not apply to a recreated network.
     pub vni: u32,
     /// Its text. Without rules, it only states that a Swarm service has no policy.
+    #[serde(with = "written")]
     pub text: PolicyText,
     /// The Swarm stack whose services its bare names refer to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,5 +72,37 @@ impl StoredPolicy {
         let subjects = text.parse(self.stack.as_deref()).map(|policy| policy.subjects);
         let subjects = subjects.unwrap_or_else(|_| Selector::Network(text.network.clone()));
         Policy { audit, ..Policy::isolating(&text.network, subjects) }
+    }
+}
+
+/// The wire format of a policy's text. Versions before 0.4.0 would isolate a whole network for two subjects, so they see only
+/// the second one.
+mod written {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::PolicyText;
+
+    #[derive(Serialize, Deserialize)]
+    struct Wire {
+        #[serde(flatten)]
+        text: PolicyText,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        for_service: Option<String>,
+    }
+
+    pub(super) fn serialize<S: Serializer>(text: &PolicyText, to: S) -> Result<S::Ok, S::Error> {
+        let mut wire = Wire { text: text.clone(), for_service: None };
+        if let Some((service, other)) = text.subjects.split_once(',') {
+            (wire.for_service, wire.text.subjects) = (Some(service.to_owned()), other.to_owned());
+        }
+        wire.serialize(to)
+    }
+
+    pub(super) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<PolicyText, D::Error> {
+        let Wire { mut text, for_service } = Wire::deserialize(from)?;
+        if let Some(service) = for_service {
+            text.subjects = format!("{service},{}", text.subjects);
+        }
+        Ok(text)
     }
 }

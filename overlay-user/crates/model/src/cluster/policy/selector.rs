@@ -50,6 +50,8 @@ pub enum Selector {
     /// The endpoints whose container is not known yet: those with `STARTING_LABEL` or `RECOVERED_LABEL`, or in a pod
     /// network without a pod.
     Unidentified,
+    /// Those that either selects. Only the subjects of a policy have this form.
+    Either(Box<[Self; 2]>),
 }
 
 /// The pods that meet all conditions.
@@ -108,9 +110,17 @@ impl PodSelector {
 }
 
 impl Selector {
+    /// The two of `Either`, or else itself.
+    pub(crate) fn parts(&self) -> &[Self] {
+        if let Self::Either(both) = self { &both[..] } else { std::slice::from_ref(self) }
+    }
+
     /// Like `selects`, for restrictions. A backend keeps those after it has left its service or restarted with another
     /// address, and an endpoint after a rename.
     pub fn restricts(&self, cluster: &Cluster, endpoint: &Endpoint) -> bool {
+        if let Self::Either(both) = self {
+            return both.iter().any(|one| one.restricts(cluster, endpoint));
+        }
         let was_backend = |name: &String| {
             endpoint.backend_of.contains(name)
                 || service(cluster, endpoint, name)
@@ -125,6 +135,7 @@ impl Selector {
     pub(crate) fn names_service(&self, service: &str) -> bool {
         match self {
             Self::Service(name) => name == service,
+            Self::Either(both) => both.iter().any(|one| one.names_service(service)),
             Self::Stack(stack) => {
                 service.strip_prefix(stack.as_str()).is_some_and(|rest| rest.starts_with('_'))
             }
@@ -158,6 +169,7 @@ impl Selector {
                 .as_ref()
                 .is_some_and(|identity| identity.labels.contains(&LabelHash::of(label))),
             Self::Id(id) => endpoint.mac == id.mac() && endpoint.network == id.network(),
+            Self::Either(both) => both.iter().any(|one| one.describes(endpoint)),
             Self::Service(_) | Self::Network(_) | Self::Pods(_) | Self::Unidentified => false,
         }
     }
@@ -182,6 +194,7 @@ impl Selector {
                     .and_then(|network| network.label.as_ref());
                 (endpoint.network == *name || label == Some(name)) && !endpoint.is_host()
             }
+            Self::Either(both) => both.iter().any(|one| one.selects(cluster, endpoint)),
             Self::Pods(selector) => cluster.pod_of(endpoint).is_some_and(|pod| selector.selects(pod)),
             Self::Unidentified if cluster.pod_cidrs.contains_key(endpoint.network.as_str()) => {
                 cluster.pod_of(endpoint).is_none()
@@ -244,6 +257,7 @@ impl fmt::Display for Selector {
             Self::Id(id) => write!(f, "endpoint {id}"),
             Self::Network(name) => write!(f, "network:{name}"),
             Self::Pods(PodSelector { namespace: Some(namespace), .. }) => write!(f, "pods in {namespace}"),
+            Self::Either(both) => write!(f, "{}, {}", both[0], both[1]),
             Self::Pods(_) => f.write_str("pods"),
             Self::Unidentified => f.write_str("starting containers"),
         }

@@ -1,6 +1,7 @@
 //! The text form of a policy, which the cluster file, the CLI and Swarm labels share.
 //!
 //! ```text
+//! FOR   = [NAME ","] PEER
 //! RULES = none | RULE {"," RULE}
 //! RULE  = PEER [" " PORT {(" " | ",") PORT}]
 //! PORT  = N[-M][/tcp|/udp|/sctp] | icmp
@@ -27,7 +28,7 @@ const MAX_LABEL: usize = 255;
 pub struct PolicyText {
     /// The name of its network.
     pub network: String,
-    /// The endpoints that it applies to, as one peer.
+    /// The endpoints that it applies to, as one peer, optionally after a service's name and a comma.
     #[serde(rename = "for")]
     pub subjects: String,
     /// The connections that they accept. Setting it denies all others.
@@ -87,13 +88,45 @@ impl PolicyText {
         self.normalize();
         let qualified = |rule: &str| {
             let name = rule.split_whitespace().next().unwrap_or_default();
-            let is_bare = !name.contains(':') && matches!(peer(name, None), Ok(Peer::Endpoints(_)));
-            if is_bare { format!("compose:{project}/{}", rule.trim()) } else { rule.trim().to_owned() }
+            if is_bare(name) { format!("compose:{project}/{}", rule.trim()) } else { rule.trim().to_owned() }
         };
         let all = [&mut self.allow_from, &mut self.allow_to, &mut self.deny_from, &mut self.deny_to];
         for rules in all.into_iter().flatten() {
             *rules = rules.split(',').map(qualified).collect::<Vec<_>>().join(", ");
         }
+    }
+
+    /// Repeats each bare name, with its ports, as the selector that `also` returns for it. The name itself stays, for a service
+    /// that gets it later. `also` is told whether the name is that of the subjects.
+    pub(crate) fn expand_names(
+        &mut self,
+        also: impl Fn(&str, bool) -> Result<Option<Selector>, String>,
+    ) -> Result<(), String> {
+        let name = self.subjects.trim();
+        if is_bare(name)
+            && let Some(selector) = also(name, true)?
+        {
+            self.subjects = format!("{name}, {selector}");
+        }
+        self.normalize();
+        let all = [&mut self.allow_from, &mut self.allow_to, &mut self.deny_from, &mut self.deny_to];
+        for rules in all.into_iter().flatten() {
+            let mut expanded = Vec::new();
+            for rule in rules.split(',') {
+                expanded.push(rule.to_owned());
+                let name = rule.split_whitespace().next().unwrap_or_default();
+                if is_bare(name)
+                    && let Some(selector) = also(name, false)?
+                {
+                    let added = rule.trim().replacen(name, &selector.to_string(), 1);
+                    if !rules.split(',').any(|other| other.trim() == added) {
+                        expanded.push(format!(" {added}"));
+                    }
+                }
+            }
+            *rules = expanded.join(",");
+        }
+        Ok(())
     }
 
     /// Parses it. In a Swarm `stack`, a bare name stands for a service of that stack.
@@ -108,15 +141,19 @@ impl PolicyText {
             Ok(Rules { deny: list(deny_key, deny)?.unwrap_or_default(), allow: list(allow_key, allow)? })
         };
         let invalid = |message| InvalidPolicy { key: "for", message };
-        let subjects = match peer(self.subjects.trim(), stack).map_err(invalid)? {
-            Peer::Endpoints(selector) => selector,
-            Peer::Any => Selector::Network(self.network.clone()),
-            Peer::Block { .. } | Peer::Nodes | Peer::Outside => {
-                let text = quoted(&self.subjects);
-                return Err(invalid(format!(
-                    "{text} selects no endpoints; name a service, or write label:NAME or any"
-                )));
+        let subject = |text: &str| match peer(text.trim(), stack).map_err(invalid)? {
+            Peer::Endpoints(selector) => Ok(selector),
+            Peer::Any => Ok(Selector::Network(self.network.clone())),
+            Peer::Block { .. } | Peer::Nodes | Peer::Outside => Err(invalid(format!(
+                "{} selects no endpoints; name a service or a container, or write label:NAME or any",
+                quoted(text)
+            ))),
+        };
+        let subjects = match self.subjects.split_once(',') {
+            Some((name, other)) if is_bare(name) => {
+                Selector::Either([subject(name)?, subject(other)?].into())
             }
+            _ => subject(&self.subjects)?,
         };
         let ingress = direction([("deny_from", &self.deny_from), ("allow_from", &self.allow_from)])?;
         let egress = direction([("deny_to", &self.deny_to), ("allow_to", &self.allow_to)])?;
@@ -127,6 +164,11 @@ impl PolicyText {
         }
         Ok(Policy { network: self.network.clone(), subjects, ingress, egress, audit: self.audit })
     }
+}
+
+/// Whether a peer is a name without a kind.
+fn is_bare(text: &str) -> bool {
+    !text.contains(':') && matches!(peer(text, None), Ok(Peer::Endpoints(_)))
 }
 
 fn rules(text: &str, stack: Option<&str>) -> Result<Vec<Rule>, String> {
@@ -180,6 +222,12 @@ fn peer(text: &str, stack: Option<&str>) -> Result<Peer, String> {
                 && name.bytes().all(|byte| byte.is_ascii_digit() || b"./".contains(&byte)) =>
         {
             return Err(format!("{} is not an address or prefix; write it like 10.1.0.0/24", quoted(text)));
+        }
+        ("", _) if name.parse::<ComposeService>().is_ok() && name.starts_with(char::is_alphabetic) => {
+            return Err(format!(
+                "{} is not a service; for a Compose service, write compose:{name}",
+                quoted(text)
+            ));
         }
         ("", _) => {
             Selector::Service(stack.map_or_else(|| name.to_owned(), |stack| format!("{stack}_{name}")))

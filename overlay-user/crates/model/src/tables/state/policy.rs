@@ -2,6 +2,7 @@
 
 mod bypasses;
 mod compiler;
+mod containers;
 mod names;
 mod node_ports;
 mod problems;

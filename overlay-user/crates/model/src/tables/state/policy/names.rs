@@ -31,12 +31,15 @@ impl State {
         let networks = self.peer_networks(cluster, name, policy);
         let mut found = vec![(&policy.subjects, self.policy_subjects(policy).collect())];
         for selector in policy.selectors().filter(|selector| is_name(selector)) {
-            if found.iter().all(|(known, _)| *known != selector) {
+            if found.iter().all(|(known, _)| !known.parts().contains(selector)) {
                 let all = networks
                     .iter()
                     .flat_map(|network| cluster.endpoints_of(network))
                     .map(|(_, endpoint)| endpoint);
-                found.push((selector, all.filter(|endpoint| selector.selects(cluster, endpoint)).collect()));
+                let selected: Vec<_> = all.filter(|endpoint| selector.selects(cluster, endpoint)).collect();
+                if !(selected.is_empty() && self.is_expanded(policy, selector)) {
+                    found.push((selector, selected));
+                }
             }
         }
         found

@@ -1,0 +1,59 @@
+//! Probes the nodes that a name stands for.
+
+use futures_util::future::try_join_all;
+use overlay_api::{
+    server::{ApiError, ApiResult},
+    types::Ping,
+};
+use overlay_model::{cluster::EndpointId, names, tables::state::State};
+
+use super::Handle;
+use crate::agent::underlay;
+
+/// A node, and the endpoint by which it was named.
+struct Target {
+    node: String,
+    endpoint: Option<EndpointId>,
+}
+
+impl Handle {
+    /// Returns the first failure, or else the first reply.
+    pub(super) async fn ping_all(&self, to: &str) -> ApiResult<Ping> {
+        let targets = targets(to, &self.agent.lock().await.state);
+        let results = try_join_all(targets.into_iter().map(|target| self.ping_one(target))).await?;
+        let worst = results.into_iter().min_by_key(|ping| ping.rtt_us.is_some() && !ping.endpoint_down);
+        worst.ok_or_else(|| ApiError::invalid(format!("{to:?} is on this node; name one on another node")))
+    }
+
+    async fn ping_one(&self, Target { node, endpoint }: Target) -> ApiResult<Ping> {
+        let agent = self.agent.lock().await;
+        let vtep = underlay::probed_vtep(&node, &agent.state)?;
+        let known = agent.state.cluster().and_then(|cluster| cluster.nodes.get(&node));
+        let behind_nat = known.filter(|node| node.nat.is_behind()).cloned();
+        let probes = agent.underlay.probes().clone();
+        drop(agent);
+        let rtt_us =
+            underlay::ping(&probes, vtep, behind_nat.as_ref()).await.map(|rtt| rtt.as_micros() as u64);
+        let mut problem = None;
+        if rtt_us.is_none() {
+            problem = Some(self.agent.lock().await.ping_problem(vtep, &node).await.into());
+        }
+        let endpoint_down = match (&endpoint, self.engine().await.membership()) {
+            (Some(id), Some(membership)) => membership.lacks_carrier(&node, id).await,
+            _ => false,
+        };
+        let (endpoint, mtu) = (endpoint.map(|id| id.to_string()), probes.status(vtep).mtu);
+        Ok(Ping { node, vtep: vtep.to_string(), rtt_us, mtu, problem, endpoint, endpoint_down })
+    }
+}
+
+/// The remote endpoints with a name, unless it is a node's.
+fn targets(to: &str, state: &State) -> Vec<Target> {
+    let cluster = state.cluster().filter(|cluster| !cluster.nodes.contains_key(to));
+    let found = names::resolve(cluster.into_iter().flat_map(|cluster| cluster.endpoints.values()), to);
+    if found.all.is_empty() {
+        return vec![Target { node: to.to_owned(), endpoint: None }];
+    }
+    let remote = found.all.into_iter().filter(|endpoint| endpoint.node != state.node_name());
+    remote.map(|endpoint| Target { node: endpoint.node.to_string(), endpoint: Some(endpoint.id()) }).collect()
+}
