@@ -11,5 +11,5 @@ services:
 networks:
   default:
     driver: overlay-ebpf
-    driver_opts: { network: blue, dns: "true", publish: "true" }
+    driver_opts: { network: shop, dns: "true", publish: "true" }
     ipam: { driver: overlay-ebpf, config: [{ subnet: 10.60.0.0/24 }] }

@@ -46,6 +46,16 @@ pub fn blocks<const N: usize>(text: &str) -> [String; N] {
     all.try_into().unwrap_or_else(|all: Vec<String>| panic!("there are {} code blocks, not {N}", all.len()))
 }
 
+/// The hosts, out of two, on which a line of a code block runs, going by its comment.
+pub fn hosts_of(line: &str) -> &'static [usize] {
+    match line.split_once("# on ").and_then(|(_, place)| place.split(" host").next()) {
+        Some("every") => &[0, 1],
+        Some("the first" | "any") => &[0],
+        Some("the second" | "the other") => &[1],
+        _ => panic!("the line does not say where it runs: {line}"),
+    }
+}
+
 /// Checks the generated part of a page, between `<!-- name -->` and `<!-- /name -->`.
 pub fn check_generated(page_name: &str, name: &str, expected: &str) {
     // Two tests may write the same page.

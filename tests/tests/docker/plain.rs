@@ -3,6 +3,7 @@
 mod application;
 mod manual;
 mod podman;
+mod readme;
 mod resolvers;
 
 use std::{env, fs, net::Ipv4Addr, path::Path};
@@ -52,7 +53,10 @@ struct Site {
 
 impl Site {
     fn up(name: &str) -> Result<Self> {
-        let hosts = Standalone::up(name)?;
+        Self::on(Standalone::up(name)?, name)
+    }
+
+    fn on(hosts: Standalone, name: &str) -> Result<Self> {
         let router = &hosts.lab.underlay.netns;
         router.ip(&format!("address add {RESOLVER}/32 dev lo"))?;
         let upstream = Upstream::start(router, RESOLVER.into(), &hosts.lab.engine(0)?.path("/run"))?;
@@ -104,7 +108,7 @@ fn profile() -> Result<String> {
     let (overlay, engine) = (binary()?, current_engine().unwrap_or_default());
     Ok(format!(
         r#"OVERLAY={overlay} RUNTIMES={runtimes}/trixie RESOLVER={RESOLVER}
-export PATH=/run/bin:{}:/usr/sbin:/usr/bin DOCKER_CONFIG=/run/cli CONTAINERS_CONF=/run/containers.conf
+export PATH=/run/bin:{}:$PATH DOCKER_CONFIG=/run/cli CONTAINERS_CONF=/run/containers.conf
 unset DOCKER_HOST
 podman() {{ $RUNTIMES/usr/bin/podman --storage-driver=vfs "$@"; }}
 cd /run/work

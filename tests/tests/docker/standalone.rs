@@ -26,8 +26,8 @@ pub(crate) struct Standalone {
 }
 
 impl Standalone {
-    /// Starts the engines, their agents and their drivers, and waits until the agents know each other.
-    pub(crate) fn up(name: &str) -> Result<Self> {
+    /// Starts only the engines.
+    pub(crate) fn without_overlay(name: &str) -> Result<Self> {
         let (name, driver) = (format!("ovd-{name}"), DRIVER.to_owned());
         let options = LabOptions {
             name,
@@ -40,7 +40,12 @@ impl Standalone {
             plugin_last: false,
             cable: false,
         };
-        let standalone = Self { lab: DockerLab::up(&options)? };
+        Ok(Self { lab: DockerLab::up(&options)? })
+    }
+
+    /// Starts the engines, their agents and their drivers, and waits until the agents know each other.
+    pub(crate) fn up(name: &str) -> Result<Self> {
+        let standalone = Self::without_overlay(name)?;
         for host in [0, 1] {
             standalone.start_agent(host)?;
             standalone.start_driver(host)?;

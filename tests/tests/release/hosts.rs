@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use overlay_lab::{
     docker::{CONVERGE_TIMEOUT, DockerLab, Engine, LabOptions},
     figure, until,
@@ -14,36 +14,52 @@ use crate::{
     swarm::{options, sh},
 };
 
-/// Gives a host its own /usr and /opt, and an empty package database.
-const PRIVATE_FILES: &str = "mkdir /var/lib/dpkg; for dir in usr opt; do mkdir -p /run/layers/$dir/{upper,work}
+/// Gives a host its own /usr, /opt and /etc, and an empty package database.
+const PRIVATE_FILES: &str = "mkdir /var/lib/dpkg; for dir in usr opt etc; do mkdir -p /run/layers/$dir/{upper,work}
     mount -t overlay overlay -o lowerdir=/$dir,upperdir=/run/layers/$dir/upper,workdir=/run/layers/$dir/work /$dir; done";
 
-/// Runs the README's commands, with this package. Each line's comment says where.
+/// The commands of the README of 0.1.0, after its package is installed.
+const EARLIER_README: [&str; 5] = [
+    "overlay cluster init > token # on the first host; copy the file",
+    "overlay agent --join \"$(cat /run/token)\" & # on every host",
+    "overlay network create blue --subnet 10.1.0.0/16 # on any host",
+    "ip netns add $NAME # on every host",
+    "overlay endpoint add --network blue --netns /run/netns/$NAME # on every host",
+];
+/// The hosts have no systemd.
+const SYSTEMCTL: &str = "systemctl() { overlay agent > /run/agent.log 2>&1 & }";
+
+/// Runs the README's commands, or those of the earlier release with its package. `db` on the first host then reaches `web`.
 fn install(name: &str, package: Option<&str>) -> Result<DockerLab> {
     let lab = DockerLab::up(&LabOptions { swarm: false, ..options(name, 2)? })?;
     lab.engines.iter().try_for_each(|host| sh(host, PRIVATE_FILES).map(drop))?;
     let start = Instant::now();
-    for line in commands("README.md", "Plain hosts", 0)? {
-        let (command, place) = line.split_once('#').context("the line does not say where it runs")?;
-        let command = package
-            .filter(|_| command.starts_with("dpkg"))
-            .map_or(command.to_owned(), |deb| format!("dpkg -i {deb}"));
-        let command = command.replace(" token", " /run/token");
-        for host in &lab.engines[..if place.contains("every host") { 2 } else { 1 }] {
+    let lines = match package {
+        Some(deb) => [format!("dpkg -i {deb} # on every host")]
+            .into_iter()
+            .chain(EARLIER_README.map(str::to_owned))
+            .collect(),
+        None => commands("README.md", "Plain hosts", 0)?,
+    };
+    for line in lines {
+        let command = line.replace(" token", " /run/token");
+        for &host in overlay_manual::hosts_of(&line) {
+            let name = ["db", "web"][host];
+            let script = format!(
+                "{SYSTEMCTL}; NAME={name}; {{ {command}\n}} >/run/output 2>&1 || {{ cat /run/output; false; }}"
+            );
             // A user types slower than an agent starts, and than gossip spreads.
-            until(&command, CONVERGE_TIMEOUT, || {
-                sh(host, &format!("{{ {command}\n}} >/run/output 2>&1 || {{ cat /run/output; false; }}"))
-            })?;
+            until(&command, CONVERGE_TIMEOUT, || sh(&lab.engines[host], &script))?;
         }
-        if place.contains("copy") {
+        if line.contains("copy") {
             std::fs::copy(lab.engines[0].path("/run/token"), lab.engines[1].path("/run/token"))?;
         }
     }
     let server = &lab.engines[1];
-    sh(server, &format!("nsenter --net=/run/netns/c1 {ANSWER} >/dev/null 2>&1 &"))?;
+    sh(server, &format!("nsenter --net=/run/netns/web {ANSWER} >/dev/null 2>&1 &"))?;
     let url = format!("http://{}/", address(server)?);
     until("the other host replies", CONVERGE_TIMEOUT, || {
-        sh(&lab.engines[0], &format!("nsenter --net=/run/netns/c1 timeout 1 busybox wget -qO- {url}"))
+        sh(&lab.engines[0], &format!("nsenter --net=/run/netns/db timeout 1 busybox wget -qO- {url}"))
     })?;
     if package.is_none() {
         figure("hosts", "seconds from nothing to a request between two nodes", start.elapsed().as_secs());
@@ -52,7 +68,7 @@ fn install(name: &str, package: Option<&str>) -> Result<DockerLab> {
 }
 
 fn address(host: &Engine) -> Result<String> {
-    sh(host, "nsenter --net=/run/netns/c1 ip -brief -4 address show eth0 | grep -o '10[0-9.]*'")
+    sh(host, "nsenter --net=/run/netns/web ip -brief -4 address show eth0 | grep -o '10[0-9.]*'")
 }
 
 #[test]
@@ -69,10 +85,10 @@ fn an_upgrade_from_the_previous_release_keeps_state_and_connections() -> Result<
         "overlay service add web --network blue --ip 10.1.255.1 --endpoint {}",
         address(&lab.engines[1])?
     );
-    sh(first, &format!("{add}; nsenter --net=/run/netns/c1 timeout 5 busybox wget -qO- http://10.1.255.1/"))?;
+    sh(first, &format!("{add}; nsenter --net=/run/netns/db timeout 5 busybox wget -qO- http://10.1.255.1/"))?;
     let lists = "for list in node network endpoint service; do overlay $list list | tail -n +2 | cut -d' ' -f1 | sort; done";
     let before = sh(first, lists)?;
-    loses_nothing("hosts upgrade", &first.path("/run/netns/c1"), "10.1.255.1:80".parse()?, || {
+    loses_nothing("hosts upgrade", &first.path("/run/netns/db"), "10.1.255.1:80".parse()?, || {
         for host in &lab.engines {
             // The package's script has systemd do the second line.
             sh(host, &commands("README.md", "Plain hosts", 0)?[0])?;

@@ -24,9 +24,9 @@ fn compose_and_podman_find_each_other_by_name() -> Result<()> {
     let site = Site::up("byname")?;
     site.write_compose(&example())?;
     site.sh(0, "docker compose up -d web")?;
-    site.prints(1, "overlay network list", "blue")?;
-    site.sh(1, "podman network create -d overlay blue")?;
-    site.podman_run("--network blue --name shop-db-1 --network-alias db", "db")?;
+    site.prints(1, "overlay network list", "shop")?;
+    site.sh(1, "podman network create -d overlay shop")?;
+    site.podman_run("--network shop --name shop-db-1 --network-alias db", "db")?;
     figure(
         "byname",
         "a new container of podman resolves on the other host after",
@@ -43,13 +43,13 @@ fn compose_and_podman_find_each_other_by_name() -> Result<()> {
         "a new container of Docker resolves on the other host after",
         resolves_after(&site, "late")?,
     );
-    site.sh(0, "overlay service add site --network blue --select compose:shop/web")?;
+    site.sh(0, "overlay service add site --network shop --select compose:shop/web")?;
     backends_are(&site, "h1")?;
     // The two services change places.
     site.sh(1, "podman rm -f -t 0 shop-db-1")?;
     site.sh(0, "docker compose rm -sf web; docker compose up -d db")?;
     site.podman_run(
-        "--network blue --name shop_web_1 --network-alias web --hostname moved -p 8080:80",
+        "--network shop --name shop_web_1 --network-alias web --hostname moved -p 8080:80",
         "web",
     )?;
     site.prints(1, &format!("podman exec shop_web_1 {PING}"), "PONG")?;
@@ -73,7 +73,7 @@ fn resolves_after(site: &Site, name: &str) -> Result<String> {
     socket.set_read_timeout(Some(Duration::from_secs(3)))?;
     until("the name resolves", CONVERGE_TIMEOUT, || {
         let mut response = [0; 512];
-        socket.send_to(&query(1, &format!("{name}.blue.internal")), "10.60.0.1:53")?;
+        socket.send_to(&query(1, &format!("{name}.shop.internal")), "10.60.0.1:53")?;
         socket.receive(&mut response)?;
         ensure!(is_answer(1, &response), "it is unknown");
         Ok(format!("{} ms", start.elapsed().as_millis()))
@@ -82,7 +82,7 @@ fn resolves_after(site: &Site, name: &str) -> Result<String> {
 
 /// Waits until the service `site` has a backend on each of these nodes.
 fn backends_are(site: &Site, nodes: &str) -> Result<()> {
-    let list = "echo \"<$(overlay service show site | awk '$2 ~ /^blue.0/ { print $3 }' | sort | xargs)>\"";
+    let list = "echo \"<$(overlay service show site | awk '$2 ~ /^shop.0/ { print $3 }' | sort | xargs)>\"";
     [0, 1].into_iter().try_for_each(|host| site.prints(host, list, &format!("<{nodes}>")))
 }
 
@@ -97,7 +97,7 @@ fn another_project(site: &Site) -> Result<()> {
     site.prints(0, "overlay flows --denied --from blog/web", "shop/db")?;
     site.prints(1, "overlay policy show shop/db", "compose:shop/web 6379")?;
     site.sh(1, "docker compose -p blog up -d db")?;
-    wait_reported(site.engine(0)?, "notes", &["to shop/db on this host", "use db.blue.internal"])?;
+    wait_reported(site.engine(0)?, "notes", &["to shop/db on this host", "use db.shop.internal"])?;
     site.prints(0, "overlay explain blog/web db 6379 2>&1", "to each of blog/db, shop/db")?;
     site.prints(0, "docker compose -p blog exec web getent hosts blog-db-1.blog_default", "10.60.0.")?;
     site.prints(0, &stranger, "PONG")?;
@@ -106,7 +106,7 @@ fn another_project(site: &Site) -> Result<()> {
         site.sh(1, "docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' blog-db-1")?;
     let found = site.sh(
         0,
-        "docker compose -p blog run --rm web getent ahostsv4 db.blue.internal | cut -d' ' -f1 | uniq",
+        "docker compose -p blog run --rm web getent ahostsv4 db.shop.internal | cut -d' ' -f1 | uniq",
     )?;
     ensure!(found == own, "it gets {found}, not {own}");
     [0, 1].into_iter().try_for_each(|host| site.sh(host, "docker compose -p blog down -t 0").map(drop))

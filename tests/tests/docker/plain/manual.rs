@@ -1,7 +1,7 @@
-//! Runs the README's section on Compose and every command of docs/docker.md, with the variations that the text offers.
+//! Runs every command of docs/docker.md, with the variations that the text offers.
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_manual::{blocks, page, section};
+use overlay_manual::{blocks, page};
 
 use super::{RESOLVER, Site, example};
 use crate::cli::{is_ours, refused, wait_reported};
@@ -15,12 +15,8 @@ fn the_commands_of_the_manual_work() -> Result<()> {
         return Ok(());
     }
     let site = Site::up("manual")?;
-    let [file, up] = blocks(&section(&page("README.md"), "### Docker Compose"));
-    assert_eq!(file, example());
-    site.write_compose(&file)?;
-    let [db, web, lookup] = up.lines().collect::<Vec<_>>()[..] else { anyhow::bail!("{up}") };
-    site.sh(1, db).and_then(|_| site.sh(0, web))?;
-    site.prints(0, lookup, "10.60.0.")?;
+    site.write_compose(&example())?;
+    site.sh(1, "docker compose up -d db").and_then(|_| site.sh(0, "docker compose up -d web"))?;
 
     let [serve, create, network, select, labels, gc] = blocks(&page("docs/docker.md"));
     assert_eq!(serve, "overlay docker serve\n", "the lab runs this");

@@ -6,12 +6,12 @@ use overlay_lab::{docker::CONVERGE_TIMEOUT, until};
 use super::{RESOLVER, Site};
 use crate::cli::wait_reported;
 
-/// Needs the network blue with the container `db` on the first host.
+/// Needs the network shop with the container `db` on the first host.
 pub(super) fn several_networks(site: &Site) -> Result<()> {
     let create = "podman network create -d overlay -o dns=true -o publish=true";
     site.sh(1, &format!("{create} front; {create} --dns {RESOLVER} back"))?;
     site.podman_run("--network front --name both --hostname both -p 8085:80", "web")?;
-    for change in ["network connect back", "network disconnect front", "network connect blue", "restart -t 0"]
+    for change in ["network connect back", "network disconnect front", "network connect shop", "restart -t 0"]
     {
         site.sh(1, &format!("podman {change} both"))?;
         site.prints(0, "timeout 2 busybox wget -qO- http://10.77.0.2:8085", "both 10.77.0.1")?;
@@ -36,7 +36,7 @@ pub(super) fn several_networks(site: &Site) -> Result<()> {
 fn with_bridges(site: &Site) -> Result<()> {
     // The first query of the bridge's first container.
     site.sh(1, &format!("podman network create --ipv6 --subnet 10.89.7.0/24 --dns {RESOLVER} local"))?;
-    let first = "--network blue,local --name first --sysctl net.ipv4.conf.all.rp_filter=1";
+    let first = "--network shop,local --name first --sysctl net.ipv4.conf.all.rp_filter=1";
     site.podman_run(first, "busybox sh -c 'busybox nslookup -type=a db 10.89.7.1; exec web'")?;
     site.prints(1, "podman logs first", "10.60.0.")?;
     site.podman_run("--network local --name near --ip 10.89.7.70", "web")?;
@@ -63,7 +63,7 @@ fn with_bridges(site: &Site) -> Result<()> {
     site.podman_run("--network back --name other", "web")?;
     until("a bridge that is connected later", CONVERGE_TIMEOUT, || finds("back", "other", "10."))?;
     wait_reported(site.engine(1)?, "notes", &[])?;
-    site.sh(1, "podman network disconnect blue first")?;
+    site.sh(1, "podman network disconnect shop first")?;
     finds("first", "near", "10.89.7.70")?;
     site.prints(1, "echo \"<$(podman exec first busybox ip -6 rule | grep -c 31999)>\"", "<0>")
 }
