@@ -49,6 +49,9 @@ enum Command {
     Dist(dist::Options),
     /// Check formatting, lints, docs, dependencies and project rules.
     Check(check::Options),
+    /// The part of `run` after the build.
+    #[command(hide = true)]
+    Lab(run::Options),
     /// Generate traffic between namespaces, for `run`.
     #[command(hide = true)]
     Traffic(traffic::Options),
@@ -66,6 +69,7 @@ fn main() -> ExitCode {
         Command::Deb(options) => package::deb::run(&options),
         Command::Dist(options) => dist::run(&options),
         Command::Check(options) => check::run(&options),
+        Command::Lab(options) => run::run_lab(&options),
         Command::Traffic(options) => traffic::run(&options),
     };
     interrupt::exit_code(result)

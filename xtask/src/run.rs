@@ -6,7 +6,7 @@ mod matrix;
 mod report;
 mod throughput;
 
-use std::{fs, path::PathBuf, process::Command, time::Duration};
+use std::{env, fs, os::unix::process::CommandExt as _, path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context as _, Error, Result, bail};
 use overlay_lab::{Lab, translation};
@@ -15,10 +15,12 @@ use serde_json::json;
 use self::{isolation::Isolation, matrix::Matrix, throughput::Throughput};
 use crate::{
     build, interrupt, project,
-    setup::Group,
+    setup::{Group, declared},
     ui::{self, Progress},
 };
 
+/// What the command needs.
+const GROUPS: [Group; 2] = [Group::Build, Group::Lab];
 /// The lab's name, and the prefix of everything it creates.
 const LAB: &str = "ovlab";
 /// The lab's underlay MTU: standard Ethernet.
@@ -53,15 +55,22 @@ enum Engine {
     File,
 }
 
-/// Starts the lab, checks it, waits for Ctrl-C, and removes it.
+/// Installs and builds what the lab needs, and continues in `run_lab` with only the declared programs in `PATH`.
 pub(crate) fn run(options: &Options) -> Result<()> {
     grid::check_size(options.hosts, options.containers)?;
     if !rustix::process::geteuid().is_root() {
         bail!("network namespaces need root: run `cargo xtask run` as root");
     }
-    build::install_toolchain(&[Group::Build, Group::Lab], false)?;
+    build::install_toolchain(&GROUPS, false)?;
     // The debug build takes half the time and has the same BPF programs, which are what is measured.
     build::overlay(false)?;
+    let mut lab = Command::new(env::current_exe()?);
+    lab.arg("lab").args(env::args_os().skip(2)).env("PATH", declared::path(&GROUPS, None)?);
+    Err(lab.exec()).context("cannot start the lab")
+}
+
+/// Starts the lab, checks it, waits for Ctrl-C, and removes it.
+pub(crate) fn run_lab(options: &Options) -> Result<()> {
     interrupt::catch()?;
     let lab = start(options)?;
     let checked = check_lab(options, &lab);

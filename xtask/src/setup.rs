@@ -1,5 +1,6 @@
 //! `cargo xtask setup`, and the first step of every other command: installs what is missing.
 
+pub(crate) mod declared;
 mod needs;
 
 use std::{

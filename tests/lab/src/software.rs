@@ -59,10 +59,7 @@ impl HostSoftware {
         let namespace = |option, file| format!("--{option}=/proc/{}/ns/{file}", self.0.id());
         let namespaces =
             [namespace("net", "net"), namespace("mount", "mnt"), namespace("pid", "pid_for_children")];
-        run(Command::new("nsenter")
-            .args(namespaces)
-            .args(["sh", "-ec", script])
-            .env("PATH", "/usr/sbin:/usr/bin"))
+        run(Command::new("nsenter").args(namespaces).args(["sh", "-ec", script]))
     }
 }
 

@@ -21,7 +21,7 @@ network = {{ network_backend = "{backend}" }}"#
     );
     host.write("/etc/containers/containers.conf", config)?;
     let functions = format!(
-        r#"mkdir -p /opt/bin; ln -sf {overlay} /opt/bin/overlay; PATH=/opt/bin:/usr/sbin:/usr/bin
+        r#"mkdir -p /opt/bin; ln -sf {overlay} /opt/bin/overlay; PATH=/opt/bin:$PATH
 ctr() {{ shift; command ctr -n k8s.io run --snapshotter=native --cgroup {cgroup} "${{@/IMAGE/{}}}" true; }}
 podman() {{
     [ "$1" != run ] || {{ shift; set -- run --cgroup-parent {cgroup} $(echo "$@" | sed 's,IMAGE,--rootfs {rootfs} '"$COMMAND"','); }}

@@ -57,12 +57,15 @@ pub(crate) enum Group {
     Check,
 }
 
-/// Debian packages whose commands the project calls.
-const PACKAGES: &[(Group, &str, &[&str])] = &[
+/// Debian packages whose commands the project calls. A lab finds no others, except the essential ones.
+pub(super) const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Lab, "bpftool", &["bpftool"]),
     (Group::Lab, "ethtool", &["ethtool"]),
     (Group::Lab, "iproute2", &["ip"]),
     (Group::Lab, "iputils-ping", &["ping"]),
+    (Group::Lab, "mawk", &["awk"]),
+    (Group::Lab, "mount", &["mount"]),
+    (Group::Lab, "procps", &["pkill", "sysctl"]),
     (Group::Lab, "util-linux", &["nsenter", "chrt", "setpriv", "unshare"]),
     (Group::Protocols, "avahi-daemon", &["avahi-daemon"]),
     (Group::Protocols, "busybox-static", &["busybox"]),
@@ -86,8 +89,10 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Cni, "patchelf", &["patchelf"]),
     (Group::Cni, "runc", &["runc"]),
     (Group::Dns, "bind9-dnsutils", &["dig"]),
+    (Group::Dns, "binutils", &["as", "ld"]),
     (Group::Dns, "dnsmasq-base", &["dnsmasq"]),
     (Group::Dns, "dnsperf", &["dnsperf"]),
+    (Group::Dns, "gcc", &["cc"]),
     (Group::Dns, "musl-tools", &["musl-gcc"]),
     (Group::Decoders, "g++", &["c++"]),
     (Group::Browser, "chromium-driver", &["chromedriver"]),
@@ -102,6 +107,7 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Cross, "gcc-aarch64-linux-gnu", &["aarch64-linux-gnu-gcc"]),
     (Group::Cross, "libc6-dev-arm64-cross", &["/usr/aarch64-linux-gnu/lib/libc.a"]),
     (Group::Arm64, "qemu-system-arm", &["qemu-system-aarch64"]),
+    (Group::Dist, "binutils", &["readelf"]),
     (Group::Dist, "dpkg", &["dpkg-deb"]),
     (Group::Dist, "rpm", &["rpmbuild"]),
     (Group::Dist, "skopeo", &["skopeo"]),
@@ -142,6 +148,7 @@ const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Docker, "docker.io", &["docker", "dockerd"]),
     (Group::Docker, "docker-compose", &["docker-compose"]),
     (Group::Docker, "iptables", &["iptables"]),
+    (Group::Docker, "kmod", &["modprobe"]),
     (Group::Docker, "nginx-light", &["nginx"]),
     // It has the server too, and starts none.
     (Group::Docker, "redis-tools", &["redis-check-rdb"]),

@@ -13,6 +13,9 @@ use super::{
 };
 use crate::{build, docker, project};
 
+/// The variable with the packages that labs mount over `/usr`.
+pub(super) const HOST_SOFTWARE: &str = "OVERLAY_HOST_SOFTWARE_DIR";
+
 /// Paths, each with the environment variable that holds it.
 pub(super) type Programs = Vec<(&'static str, PathBuf)>;
 
@@ -26,13 +29,13 @@ pub(super) fn prepare(tier: Tier, options: &Options) -> Result<Programs> {
         Tier::Booted => return booted::programs(),
         Tier::Conformance => return conformance::programs(),
         Tier::Faults => programs.push(("OVERLAY_BIN_NEXT", build::next()?)),
-        Tier::Hosts => programs.push(("OVERLAY_HOST_SOFTWARE_DIR", host_software::unpack()?)),
+        Tier::Hosts => programs.push((HOST_SOFTWARE, host_software::unpack()?)),
         Tier::Cni => programs.push(("OVERLAY_RUNTIMES_DIR", runtimes::unpack()?)),
         Tier::Docker => {
             programs.push(("OVERLAY_PLUGIN_DIR", docker::plugin(false)?));
             programs.push(("OVERLAY_ENGINE_DIR", docker::engine()?));
             programs.push(("OVERLAY_RUNTIMES_DIR", runtimes::unpack()?));
-            programs.push(("OVERLAY_HOST_SOFTWARE_DIR", host_software::unpack()?));
+            programs.push((HOST_SOFTWARE, host_software::unpack()?));
         }
         Tier::KubeProxy => {
             programs.extend(optional("OVERLAY_KUBERNETES_DIR", kubernetes::current)?);

@@ -143,6 +143,12 @@ impl Runner<'_> {
             );
         }
         for command in &mut commands {
+            // Unit tests start no lab, and some run cargo.
+            if tier != Tier::Unit {
+                let unpacked = programs.iter().find(|(variable, _)| *variable == programs::HOST_SOFTWARE);
+                let groups = self.options.selection().needs_of(tier);
+                command.env("PATH", setup::declared::path(&groups, unpacked.map(|(_, dir)| dir.as_path()))?);
+            }
             command.args(tier.threads(concurrent).map(|threads| format!("--test-threads={threads}")));
             command.args(self.options.arguments(tier)).envs(programs.iter().cloned());
             command.envs(self.options.seed.map(|seed| ("OVERLAY_TEST_SEED", seed.to_string())));

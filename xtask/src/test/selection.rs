@@ -106,7 +106,12 @@ impl Selection {
 
     /// What must be installed.
     pub(super) fn needs(self) -> Vec<Group> {
-        let groups = self.tiers().into_iter().flat_map(Tier::needs).copied();
+        self.tiers().into_iter().flat_map(|tier| self.needs_of(tier)).collect()
+    }
+
+    /// What its tests of one tier may use.
+    pub(super) fn needs_of(self, tier: Tier) -> Vec<Group> {
+        let groups = tier.needs().iter().copied();
         groups.filter(|group| self != Self::Quick || *group != Group::Protocols).collect()
     }
 
@@ -209,20 +214,6 @@ mod tests {
                 }
                 (true, false) => assert_eq!(quick.share(tier), Filters::default()),
                 (false, in_rest) => assert!(in_rest, "{tier:?}"),
-            }
-        }
-    }
-
-    #[test]
-    fn quick_tests_need_only_what_they_install() {
-        let groups = Selection::Quick.needs();
-        assert!(groups.iter().all(|group| [Group::Build, Group::Lab, Group::Traffic].contains(group)));
-        for (tier, modules) in [("netns", &QUICK_NETNS[..]), ("peer", &QUICK_PEER)] {
-            for module in modules {
-                let text = sources::read(&format!("tests/tests/{tier}/{}", module.trim_end_matches(':')));
-                for word in ["Capture::", "avahi", "keepalived", "iperf"] {
-                    assert!(!text.contains(word), "{tier} {module} uses {word}");
-                }
             }
         }
     }

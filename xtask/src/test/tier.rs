@@ -150,9 +150,8 @@ impl Tier {
             | Self::Matrix
             | Self::Faults
             | Self::Soak
-            | Self::Compat
             | Self::Hosts => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols],
-            Self::Cluster => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Dns],
+            Self::Cluster | Self::Compat => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Dns],
             Self::Docker => &[
                 Group::Build,
                 Group::Lab,
