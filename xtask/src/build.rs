@@ -1,15 +1,18 @@
 //! `cargo xtask build`
 
 mod binaries;
+#[path = "../../overlay-user/crates/bpf/build/compiler.rs"]
+mod compiler;
 
 use std::{
-    fs, io,
+    env::consts::ARCH,
+    fs, io, iter,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    thread,
 };
 
 use anyhow::{Context as _, Result, bail};
+use rustix::process::{Pid, setpriority_process};
 
 pub(crate) use self::binaries::Tests;
 use crate::{
@@ -18,6 +21,9 @@ use crate::{
     setup::{self, Group},
     ui::Progress,
 };
+
+/// The highest nice value.
+const LOWEST_PRIORITY: i32 = 19;
 
 /// Build options.
 #[derive(Debug, clap::Args)]
@@ -38,16 +44,38 @@ pub(crate) fn install_toolchain(groups: &[Group], release: bool) -> Result<()> {
     if setup::has(&[Group::Build])? {
         return setup::ensure(groups);
     }
-    thread::scope(|scope| {
-        // It stops at the BPF programs. The next build continues there, and reports any other error.
-        let compiler =
-            scope.spawn(|| overlay_command(release, &["--keep-going"]).stderr(Stdio::null()).status());
-        setup::ensure(groups)?;
-        let progress = Progress::start("compiling   overlay and its dependencies");
-        let _repeated_by_the_caller = compiler.join();
-        progress.finish();
-        Ok(())
-    })
+    // The caller's build continues where this one stops, and reports any error.
+    let mut cargo = overlay_command(release, &["--keep-going"])
+        .stderr(Stdio::null())
+        .spawn()
+        .context("cannot start cargo")?;
+    // The packages, the linker and the programs wait for each other, so the dependencies only get the CPU time they leave.
+    let _only_slower = setpriority_process(Some(Pid::from_child(&cargo)), LOWEST_PRIORITY);
+    if let Err(error) = setup::ensure(groups) {
+        cargo.kill()?;
+        cargo.wait()?;
+        return Err(error);
+    }
+    let progress = Progress::start("compiling   the BPF programs, overlay and its dependencies");
+    compile_programs(release);
+    cargo.wait()?;
+    progress.finish();
+    Ok(())
+}
+
+/// Compiles the BPF programs ahead of their build script, which cargo starts so late that only one CPU would have work.
+fn compile_programs(release: bool) {
+    let Some(rustc) = compiler::find() else { return };
+    for features in iter::once("").chain((!release).then_some("broken")) {
+        let _reported_by_the_build_script = compiler::compile(
+            &rustc,
+            project::root(),
+            &project::target_dir(),
+            ARCH,
+            "overlay-ebpf",
+            features,
+        );
+    }
 }
 
 /// Links the C library statically, so that the binary runs on any distribution and in an empty image.

@@ -131,8 +131,15 @@ fn updates(targets: &str, release: &str) -> BTreeSet<String> {
     targets.lines().filter_map(source).collect()
 }
 
+/// The line of `sources.list` for the security suite of Debian 12, if apt's targets have the release without it.
+pub(crate) fn missing_security_source(targets: &str) -> Option<String> {
+    let archive = targets.lines().find_map(|line| line.strip_prefix("Debian bookworm "))?;
+    (!targets.contains("Debian bookworm-security "))
+        .then(|| format!("deb {}-security bookworm-security main", archive.trim_end_matches('/')))
+}
+
 /// The origin, suite and URL of each of the host's package lists.
-fn targets() -> Result<String> {
+pub(crate) fn targets() -> Result<String> {
     run(Command::new("apt-get").args(["indextargets", "--format", "$(ORIGIN) $(CODENAME) $(REPO_URI)"]))
 }
 
@@ -181,6 +188,18 @@ fn settings(arch: Arch, dir: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_debian_12_without_security_updates_gets_a_source() {
+        let main = "Debian bookworm http://archive.example/debian/\n";
+        let source = "deb http://archive.example/debian-security bookworm-security main";
+        assert_eq!(missing_security_source(main).as_deref(), Some(source));
+        assert_eq!(
+            missing_security_source(&format!("{main}Debian bookworm-security http://other.example/")),
+            None
+        );
+        assert_eq!(missing_security_source(&main.replace("bookworm", "trixie")), None);
+    }
 
     #[test]
     fn the_main_archive_and_the_updates_are_found() {

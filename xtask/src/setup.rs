@@ -5,7 +5,7 @@ mod needs;
 
 use std::{
     fs::{self, File},
-    io::{Read as _, Seek as _, SeekFrom},
+    io::{Read as _, Seek as _, SeekFrom, Write as _},
     path::PathBuf,
     process::{Command, Stdio},
     thread,
@@ -15,12 +15,13 @@ use anyhow::{Context as _, Result, anyhow, bail};
 
 pub(crate) use self::needs::Group;
 use self::needs::{CargoTool, Missing};
-use crate::{project, ui::Progress};
+use crate::{debian, project, ui::Progress};
 
 /// Lines of the log shown when an installation fails.
 const TAIL: usize = 15;
 /// The name of apt's log.
 const APT: &str = "apt";
+const SECURITY_SOURCES: &str = "/etc/apt/sources.list.d/bookworm-security.list";
 
 /// Installs the tools for building, checks and most test tiers.
 pub(crate) fn run() -> Result<()> {
@@ -96,6 +97,9 @@ fn install_packages(missing: &Missing) -> Result<()> {
         return Ok(());
     }
     update_lists()?;
+    if missing.needs_security_suite() {
+        add_security_suite()?;
+    }
     let names = missing.packages.join(" ");
     let (last, rest) = missing.packages.split_last().context("no package to install")?;
     for package in rest {
@@ -108,6 +112,19 @@ fn install_packages(missing: &Missing) -> Result<()> {
     logged(&mut command, APT).with_context(|| format!("cannot install {names}{}", missing.hint()))?;
     install.finish();
     Ok(())
+}
+
+/// Adds the security suite to apt's sources if they lack it, as they do after `debootstrap`.
+fn add_security_suite() -> Result<()> {
+    let Some(source) = debian::missing_security_source(&debian::targets()?) else { return Ok(()) };
+    println!("adding      `{source}` to {SECURITY_SOURCES}");
+    File::create_new(SECURITY_SOURCES).and_then(|mut file| writeln!(file, "{source}")).with_context(
+        || format!("cannot create {SECURITY_SOURCES}; add bookworm-security to apt's sources"),
+    )?;
+    update_lists().or_else(|error| {
+        fs::remove_file(SECURITY_SOURCES)?;
+        Err(error.context("the mirror has no bookworm-security; add a source for it to apt"))
+    })
 }
 
 /// Updates apt's package lists.

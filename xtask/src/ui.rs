@@ -54,7 +54,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts with `what`, as in `installing  llvm-22-dev (apt)`.
+    /// Starts with `what`, as in `installing  libllvm22 (apt)`.
     pub(crate) fn start(what: impl Display) -> Self {
         let what = what.to_string();
         if terminal() {

@@ -1,12 +1,12 @@
 //! Compiles the BPF programs into `OUT_DIR`, from where the library embeds them.
-//!
-//! `aya-build` is not used because it only supports rustup compilers. The BPF target needs any compiler with the source
-//! of `core`: Debian's `rustc-web` with `rust-web-src`, or a rustup nightly with `rust-src`.
+
+#[path = "build/compiler.rs"]
+mod compiler;
 
 use std::{
     env,
     error::Error,
-    fs::{self, File},
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -16,16 +16,12 @@ use object::{
     elf::SHT_STRTAB,
 };
 
-/// Where Debian's `rust-web-src` puts the source of `core`.
-const DEBIAN_SOURCE: &str = "/usr/lib/rustlib/src/rust/library/core";
-const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
+use self::compiler::DEBIAN_SOURCE;
+
 const INSTALL_DEBIAN_RUSTC: &str = "apt-get install rustc-web rust-web-src";
 const INSTALL_NIGHTLY: &str = "rustup toolchain install nightly --component rust-src";
-const INSTALL_LINKER: &str = "apt-get install llvm-22-dev && LLVM_SYS_221_PREFIX=/usr/lib/llvm-22 LLVM_PREFIX=/usr/lib/llvm-22 \
-    cargo install bpf-linker@0.13.0 --locked --no-default-features --features llvm-22";
-/// Allows unaligned word accesses to packet and map memory; with byte accesses the programs would be twice as long.
-/// x86-64 and arm64 kernels permit them (`CONFIG_HAVE_EFFICIENT_UNALIGNED_ACCESS`).
-const UNALIGNED: &str = "-Clink-arg=--cpu-features=+allows-misaligned-mem-access";
+const INSTALL_LINKER: &str = "apt-get install libllvm22 && RUSTFLAGS=-Clink-arg=-lLLVM-22 \
+    cargo install bpf-linker@0.13.0 --locked --no-default-features --features llvm-22,no-llvm-linking";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("../../..");
@@ -62,13 +58,12 @@ fn main() -> Result<(), Box<dyn Error>> {
             return without_programs(&out);
         }
     };
-    let target = shared_target_dir(&out)?;
-    // Another build script may write the same binary, with other features.
-    let lock = File::create(target.join("overlay.lock"))?;
-    lock.lock()?;
+    // `OUT_DIR` is `TARGET/PROFILE/build/PACKAGE/out`.
+    let target_dir = out.ancestors().nth(4).ok_or("OUT_DIR is not below a target directory")?;
+    let arch = env::var("CARGO_CFG_TARGET_ARCH")?;
     for (binary, object, features) in objects() {
-        compile(&rustc, &root, &target, binary, features)?;
-        let compiled = fs::read(target.join("bpfel-unknown-none/ebpf").join(binary))?;
+        let compiled = compiler::compile(&rustc, &root, target_dir, &arch, binary, features)
+            .map_err(|error| error.to_string())?;
         fs::write(out.join(object), without_dwarf(&compiled)?)?;
     }
     Ok(())
@@ -117,7 +112,7 @@ fn without_programs(out: &Path) -> Result<(), Box<dyn Error>> {
 fn toolchain() -> Result<PathBuf, String> {
     let linker = Command::new("bpf-linker").arg("--version").output();
     let has_linker = linker.is_ok_and(|output| output.status.success());
-    let compiler = compiler();
+    let compiler = compiler::find();
     let mut commands = Vec::new();
     if compiler.is_none() {
         let is_debian_12 =
@@ -134,65 +129,4 @@ fn toolchain() -> Result<PathBuf, String> {
     compiler.filter(|_| has_linker).ok_or_else(|| {
         format!("the toolchain for the BPF programs is incomplete; run: {}", commands.join(" && "))
     })
-}
-
-/// The BPF target directory that all builds share, because `core` takes a minute to compile and is the same for every
-/// profile and feature. `OUT_DIR` is `TARGET/PROFILE/build/PACKAGE/out`.
-fn shared_target_dir(out: &Path) -> Result<PathBuf, Box<dyn Error>> {
-    let target = out.ancestors().nth(4).ok_or("OUT_DIR is not below a target directory")?.join("ebpf");
-    fs::create_dir_all(&target)?;
-    Ok(target)
-}
-
-/// Runs cargo for the BPF target.
-fn compile(
-    rustc: &Path,
-    root: &Path,
-    target: &Path,
-    binary: &str,
-    features: &str,
-) -> Result<(), Box<dyn Error>> {
-    let arch = env::var("CARGO_CFG_TARGET_ARCH")?;
-    let cargo_home = env::var_os("CARGO_HOME").map(PathBuf::from).unwrap_or_default();
-    let flags = [
-        &format!("--cfg=bpf_target_arch=\"{arch}\""),
-        "-Cdebuginfo=2",
-        "-Clink-arg=--btf",
-        UNALIGNED,
-        // BTF names source files, and the object must not depend on where it is built.
-        &format!("--remap-path-prefix={}=.", root.canonicalize()?.display()),
-        &format!("--remap-path-prefix={}=cargo", cargo_home.join("registry").display()),
-    ];
-    let mut cargo = Command::new(env::var("CARGO")?);
-    cargo
-        .current_dir(root)
-        .args(["build", "--profile=ebpf", "--package", "overlay-ebpf", "--bin", binary, "-Zbuild-std=core"])
-        .args(["--target", "bpfel-unknown-none", "--target-dir"])
-        .arg(target)
-        .arg(format!("--features={features}"))
-        // The outer build's compiler settings must not apply to this build.
-        .env_remove("RUSTC_WORKSPACE_WRAPPER")
-        .env_remove("RUSTC_WRAPPER")
-        .env_remove("RUSTFLAGS")
-        .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
-        // An incremental build disables MIR inlining, and the verifier rejects the result.
-        .env("CARGO_INCREMENTAL", "0")
-        .env("RUSTC_BOOTSTRAP", "1")
-        .env("RUSTC", rustc);
-    let output = cargo.output()?;
-    if !output.status.success() {
-        let log = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("cannot compile the BPF programs:\n{log}").into());
-    }
-    Ok(())
-}
-
-/// A compiler that has the source of `core`.
-fn compiler() -> Option<PathBuf> {
-    if Path::new(DEBIAN_SOURCE).exists() {
-        return Some(DEBIAN_RUSTC.into());
-    }
-    let found = Command::new("rustup").args(["which", "--toolchain", "nightly", "rustc"]).output().ok()?;
-    let rustc = PathBuf::from(String::from_utf8(found.stdout).ok()?.trim());
-    rustc.parent()?.parent()?.join("lib/rustlib/src/rust/library/core").exists().then_some(rustc)
 }

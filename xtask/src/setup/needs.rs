@@ -158,11 +158,12 @@ pub(super) const PACKAGES: &[(Group, &str, &[&str])] = &[
 /// The compiler for the BPF programs, and the matching source of `core`.
 const EBPF_COMPILER: [&str; 2] = ["rustc-web", "rust-web-src"];
 /// The LLVM that bpf-linker is built against.
-const LLVM: &str = "llvm-22-dev";
+const LLVM: &str = "libllvm22";
 
 /// Environment for building every tool. Unoptimised builds take half the time or less. cargo-deny still finishes within
 /// two seconds, and bpf-linker spends its time in LLVM, which is prebuilt.
-pub(crate) const UNOPTIMISED: [(&str, &str); 3] = [
+pub(crate) const UNOPTIMISED: [(&str, &str); 4] = [
+    ("CARGO_PROFILE_RELEASE_DEBUG", "false"),
     ("CARGO_PROFILE_RELEASE_LTO", "off"),
     ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"),
     ("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "256"),
@@ -188,10 +189,9 @@ pub(crate) struct CargoTool {
 const BPF_LINKER: CargoTool = CargoTool {
     name: "bpf-linker",
     version: "0.13.0",
-    args: &["--no-default-features", "--features", "llvm-22"],
-    // llvm-sys reads the first. bpf-linker's build script reads the second, and would otherwise use any llvm-config in
-    // PATH.
-    env: &[("LLVM_SYS_221_PREFIX", "/usr/lib/llvm-22"), ("LLVM_PREFIX", "/usr/lib/llvm-22")],
+    // Its own search for LLVM needs llvm-22-dev, which is four times the size of the library.
+    args: &["--no-default-features", "--features", "llvm-22,no-llvm-linking"],
+    env: &[("RUSTFLAGS", "-Clink-arg=-lLLVM-22")],
     duration: "about a minute",
     needs_packages: true,
 };
@@ -233,6 +233,11 @@ impl Missing {
     pub(crate) fn names(&self) -> String {
         let tools = self.cargo.iter().map(|tool| tool.name);
         self.packages.iter().copied().chain(tools).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Whether a package is missing that Debian 12 has in a usable version only among its security updates.
+    pub(crate) fn needs_security_suite(&self) -> bool {
+        self.packages.iter().any(|package| *package == LLVM || EBPF_COMPILER.contains(package))
     }
 
     /// An alternative to Debian's compiler for the BPF programs, if that is missing.
@@ -326,8 +331,8 @@ mod tests {
 
     #[test]
     fn missing_tools_are_listed_in_one_line() {
-        let missing = Missing { packages: vec!["llvm-22-dev"], cargo: vec![BPF_LINKER] };
-        assert_eq!(missing.names(), "llvm-22-dev, bpf-linker");
+        let missing = Missing { packages: vec!["libllvm22"], cargo: vec![BPF_LINKER] };
+        assert_eq!(missing.names(), "libllvm22, bpf-linker");
         assert_eq!(missing.hint(), "");
         assert!(Missing { packages: vec!["rustc-web"], cargo: vec![] }.hint().contains("nightly"));
     }
