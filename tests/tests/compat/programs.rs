@@ -18,6 +18,7 @@ macro_rules! paths {
 mod c81df54;
 mod d8f34259;
 mod e297773;
+mod r3212c772;
 
 const CONFIG: &str = r#"
 [node]
