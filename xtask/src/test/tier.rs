@@ -151,7 +151,9 @@ impl Tier {
             | Self::Faults
             | Self::Soak
             | Self::Hosts => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols],
-            Self::Cluster | Self::Compat => &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Dns],
+            Self::Cluster | Self::Compat => {
+                &[Group::Build, Group::Lab, Group::Traffic, Group::Protocols, Group::Dns]
+            }
             Self::Docker => &[
                 Group::Build,
                 Group::Lab,
