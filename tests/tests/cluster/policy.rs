@@ -6,7 +6,8 @@ use overlay_tests::{
     fleet::{Fleet, v4},
     support::container,
 };
-use overlay_user::api::types::PolicyInfo;
+use overlay_user::{api::types::PolicyInfo, cluster::LabelHash};
+use serde_json::json;
 
 use crate::site::{ROUTED, TIMEOUT, assert_refused, fleet, ok, wait_healthy, wait_reaches};
 
@@ -124,6 +125,29 @@ fn a_drained_backend_keeps_its_restrictions_and_its_connections() {
 }
 
 #[test]
+fn a_backend_keeps_its_restrictions_however_it_was_selected() {
+    let fleet = fleet("policyselect", ROUTED, &[(0, "app"), (1, "db")]);
+    let host = &fleet.lab.hosts[1];
+    let identity = json!({ "compose": "shop/db", "labels": [LabelHash::of("tier=data")] });
+    let labels = json!({ "name": "db", "stack": "shop", "identity": identity });
+    fleet.post(1, "/v1/endpoints/db/labels", &labels).expect("labelled");
+    let selectors =
+        ["endpoint:db", "label:stack.shop", "compose:shop", "compose:shop/db", "container-label:tier=data"];
+    let by_selector = selectors.map(|selector| (format!("--select {selector}"), "--select endpoint:other"));
+    let by_label = ("--label stack.shop".to_owned(), "--label other");
+    for (select, deselect) in [by_label].into_iter().chain(by_selector) {
+        wait_reaches(&fleet, "app", "db");
+        ok(host, &format!("service add sql --network blue {select}"));
+        ok(host, "policy add sql --network blue --for sql --allow-from none");
+        assert!(!reaches_db(&fleet, "app"), "{select} is not protected");
+        assert_eq!(ok(host, &format!("service update sql {deselect}"))["backends"], json!([]));
+        assert!(!reaches_db(&fleet, "app"), "{select} is open after its removal");
+        ok(host, "policy delete sql");
+        ok(host, "service delete sql");
+    }
+}
+
+#[test]
 fn a_node_of_an_earlier_release_is_named_and_keeps_working() {
     const ADD: &str = "policy add db --network blue --for any --allow-from none";
     let Some(previous) =
@@ -151,8 +175,6 @@ fn a_node_of_an_earlier_release_is_named_and_keeps_working() {
     wait_for("the old node knows the network", TIMEOUT, || old.query(&["network", "show", "blue"]).is_ok());
     assert_eq!(old.status().expect("a status")["state"], "healthy");
     run(old.overlay().args(["network", "delete", "blue"])).expect("deleted");
-    wait_for("the policy is deleted with its network", TIMEOUT, || {
-        ok(new, "policy list") == serde_json::json!([])
-    });
+    wait_for("the policy is deleted with its network", TIMEOUT, || ok(new, "policy list") == json!([]));
     assert!(!is_named());
 }

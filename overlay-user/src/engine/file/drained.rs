@@ -82,7 +82,7 @@ impl Backends {
         let current = self
             .services
             .iter()
-            .filter(|(id, service)| endpoint.network == id.network() && service.selects(endpoint));
+            .filter(|(id, service)| endpoint.network == id.network() && service.restricts(endpoint));
         names.extend(current.map(|(id, _)| id.name()));
         endpoint.backend_of = names.into_iter().map(str::to_owned).collect();
         if !endpoint.backend_of.is_empty() {

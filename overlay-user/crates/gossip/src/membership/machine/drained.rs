@@ -1,12 +1,15 @@
 //! Records on each local endpoint the services of which it has been a backend, and its former names. So it keeps their
 //! restrictions when it is removed from a service or renamed, or the service is deleted.
 
-use std::collections::{BTreeSet, HashSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeSet, HashSet},
+};
 
-use overlay_model::cluster::{BackendIdentity, Service, policy::Selector};
+use overlay_model::cluster::policy::Selector;
 
 use super::Machine;
-use crate::membership::record::{EndpointRecord, Key, Record};
+use crate::membership::record::{Key, Record};
 
 impl Machine {
     /// Updates `EndpointRecord::backend_of` and `former_names`. Only what a policy names is listed.
@@ -27,8 +30,11 @@ impl Machine {
             self.services().filter(|(id, _)| is_named(id.name()) && is_users(id)).collect();
         let changed = |(key, record): (&Key, &Record)| {
             let (Key::Endpoint(id), Record::Endpoint(record)) = (key, record) else { return None };
-            let current =
-                services.iter().filter(|(of, service)| of.network() == id.network() && has(service, record));
+            // Only an endpoint in the network of such a service is converted.
+            let endpoint = LazyCell::new(|| record.to_endpoint(id, &self.name));
+            let current = services
+                .iter()
+                .filter(|(of, service)| of.network() == id.network() && service.restricts(&endpoint));
             let former = record.backend_of.iter().map(String::as_str).filter(|name| is_named(name));
             let services: BTreeSet<&str> = current.map(|(of, _)| of.name()).chain(former).collect();
             let mut names = record.former_names.clone();
@@ -52,14 +58,4 @@ impl Machine {
         }
         named
     }
-}
-
-fn has(service: &Service, endpoint: &EndpointRecord) -> bool {
-    let is_same = |known: &BackendIdentity| known.is(endpoint.count, endpoint.name.as_deref());
-    endpoint
-        .ips
-        .iter()
-        .any(|ip| service.endpoints.contains(ip) && service.identities.get(ip).is_none_or(is_same))
-        || service.lists_name(endpoint.name.as_deref())
-        || service.label.as_ref().is_some_and(|label| endpoint.labels.contains(label))
 }

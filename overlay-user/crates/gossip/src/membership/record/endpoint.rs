@@ -1,9 +1,9 @@
 //! The gossip record of an endpoint.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
-use overlay_model::cluster::{Identity, PortRanges, policy::Bypass};
+use overlay_model::cluster::{Endpoint, EndpointId, Identity, PortRanges, policy::Bypass};
 use serde::{Deserialize, Serialize};
 
 use super::size::is_too_large;
@@ -53,6 +53,26 @@ pub struct EndpointRecord {
 }
 
 impl EndpointRecord {
+    pub(in crate::membership) fn to_endpoint(&self, id: &EndpointId, node: &str) -> Endpoint {
+        Endpoint {
+            network: id.network().into(),
+            node: node.into(),
+            ips: self.ips.clone(),
+            mac: id.mac(),
+            instance: self.count,
+            name: self.name.clone(),
+            service: self.service.clone(),
+            labels: self.labels.clone(),
+            backend_of: self.backend_of.clone(),
+            former_names: self.former_names.clone(),
+            bypasses: self.bypasses.clone(),
+            host_ports: self.host_ports.clone(),
+            identity: self.identity.as_deref().cloned().map(Arc::new),
+            allowed_ips: self.allowed_ips.clone(),
+            ..Endpoint::default()
+        }
+    }
+
     /// Shortens the lists that have no limit of their own, until peers accept the record's size.
     pub(in crate::membership) fn shrink_to_fit(&mut self) {
         while is_too_large(self)

@@ -128,23 +128,7 @@ impl<'k> Claim<'k> {
     }
 
     fn endpoint(&self) -> Endpoint {
-        Endpoint {
-            network: self.id.network().into(),
-            node: self.node.into(),
-            ips: self.record.ips.clone(),
-            mac: self.id.mac(),
-            instance: self.record.count,
-            name: self.record.name.clone(),
-            service: self.record.service.clone(),
-            labels: self.record.labels.clone(),
-            backend_of: self.record.backend_of.clone(),
-            former_names: self.record.former_names.clone(),
-            bypasses: self.record.bypasses.clone(),
-            host_ports: self.record.host_ports.clone(),
-            identity: self.record.identity.as_deref().cloned().map(Arc::new),
-            allowed_ips: self.record.allowed_ips.clone(),
-            ..Endpoint::default()
-        }
+        self.record.to_endpoint(self.id, self.node)
     }
 }
 

@@ -123,8 +123,7 @@ impl Selector {
         }
         let was_backend = |name: &String| {
             endpoint.backend_of.contains(name)
-                || service(cluster, endpoint, name)
-                    .is_some_and(|service| service.lists_name(endpoint.name.as_deref()))
+                || service(cluster, endpoint, name).is_some_and(|service| service.restricts(endpoint))
         };
         self.selects(cluster, endpoint)
             || matches!(self, Self::Service(name) if was_backend(name))
@@ -219,12 +218,19 @@ impl Service {
 
     /// Whether an endpoint of its network is one of its backends.
     pub fn selects(&self, endpoint: &Endpoint) -> bool {
-        let is_listed = |ip| {
-            self.endpoints.contains(ip) && self.identities.get(ip).is_none_or(|known| known.matches(endpoint))
-        };
+        // A new field stops the build here, because it may be another way to select.
+        let Self { endpoints, identities, label, selectors, vips: _, ports: _, managed: _, frontends: _ } =
+            self;
+        let is_listed =
+            |ip| endpoints.contains(ip) && identities.get(ip).is_none_or(|known| known.matches(endpoint));
         endpoint.ips.iter().any(is_listed)
-            || self.label.as_ref().is_some_and(|label| endpoint.labels.contains(label))
-            || self.selectors.iter().any(|selector| selector.describes(endpoint))
+            || label.as_ref().is_some_and(|label| endpoint.labels.contains(label))
+            || selectors.iter().any(|selector| selector.describes(endpoint))
+    }
+
+    /// Whether its policies restrict an endpoint of its network: a backend, also after a restart with another address.
+    pub fn restricts(&self, endpoint: &Endpoint) -> bool {
+        self.selects(endpoint) || self.lists_name(endpoint.name.as_deref())
     }
 }
 
