@@ -3,13 +3,16 @@
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
-use overlay_util::files;
+use overlay_util::{
+    files,
+    state_file::{self, Loaded},
+};
 use serde::{Deserialize, Serialize};
 
 use super::address_pools::Allocations;
@@ -101,20 +104,20 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Opens the store in a state directory. A corrupt file is moved aside: losing it only leaves objects to
-    /// garbage-collect, whereas failing would leave containers without a network.
+    /// Opens the store in a state directory. A corrupt file without a backup is moved aside, so that the driver starts and
+    /// the engine can remove its networks and create them again.
     pub(super) fn open(state_dir: &Path) -> io::Result<Self> {
         let path = state_dir.join(FILE);
-        let content = match fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|error| {
-                tracing::warn!(file = %path.display(), %error, "cannot parse the file; moving it aside");
+        let content = match state_file::load(&path, |text| serde_json::from_slice(text).ok())? {
+            Loaded::Found(content) => content,
+            Loaded::Missing => Content::default(),
+            Loaded::Corrupt => {
+                tracing::warn!(file = %path.display(), "cannot parse the file; moving it aside");
                 if let Err(error) = files::set_aside(&path) {
                     tracing::warn!(file = %path.display(), %error, "cannot move the file aside");
                 }
                 Content::default()
-            }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Content::default(),
-            Err(error) => return Err(error),
+            }
         };
         Ok(Self { path, content })
     }
@@ -129,7 +132,7 @@ impl Store {
         let mut content = self.content.clone();
         change(&mut content);
         if content != self.content {
-            files::replace(&self.path, &serde_json::to_vec_pretty(&content)?)?;
+            state_file::replace(&self.path, &serde_json::to_vec_pretty(&content)?)?;
             self.content = content;
         }
         Ok(())
@@ -149,6 +152,8 @@ impl Content {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -159,9 +164,26 @@ mod tests {
         store.change(|content| _ = content.networks.insert("n1".into(), network)).expect("kept");
         let again = Store::open(dir.path()).expect("it is read");
         assert_eq!(again.content(), store.content());
+        fs::remove_file(state_file::backup_path(&store.path)).expect("removed");
         fs::write(dir.path().join(FILE), "{").expect("written");
         assert_eq!(Store::open(dir.path()).expect("set aside").content(), &Content::default());
         assert!(dir.path().join("docker.json.unreadable-1").exists());
+    }
+
+    #[test]
+    fn a_missing_empty_or_truncated_file_loses_no_network() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(dir.path()).expect("none yet");
+        let network = Network { create: NetworkCreate::default(), internal: true, auxiliary: Vec::new() };
+        store.change(|content| _ = content.networks.insert("n1".into(), network)).expect("kept");
+        let text = fs::read(&store.path).expect("read");
+        for length in [None, Some(0), Some(text.len() / 2)] {
+            match length {
+                Some(length) => fs::write(&store.path, &text[..length]).expect("written"),
+                None => fs::remove_file(&store.path).expect("removed"),
+            }
+            assert_eq!(Store::open(dir.path()).expect("restored").content(), store.content(), "{length:?}");
+        }
     }
 
     #[test]
