@@ -41,7 +41,7 @@ use overlay_host::{
 };
 use overlay_model::{config::Config, paths::Paths};
 use overlay_probe::Probes;
-use overlay_util::heap;
+use overlay_util::{heap, throttle::Throttle};
 use tokio::{
     select,
     signal::unix::{Signal, SignalKind, signal},
@@ -63,6 +63,8 @@ use crate::engine::{self, Events};
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the DNS server is checked.
 const DNS_INTERVAL: Duration = Duration::from_secs(1);
+/// The cost of the zone grows with the number of names, so changes may have to wait for each other.
+const DNS_THROTTLE: Throttle = Throttle { factor: 3, min: Duration::ZERO, max: Duration::from_secs(1) };
 /// How often a key rotation or a new WireGuard device is polled for its next step.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -165,8 +167,7 @@ async fn sync_dns(agent: Shared) {
     loop {
         let start = Instant::now();
         let is_active = agent.lock().await.sync_dns().await;
-        // The cost grows with the number of names, so changes may have to wait for each other.
-        sleep(3 * start.elapsed()).await;
+        sleep(DNS_THROTTLE.pause(start.elapsed())).await;
         select! {
             () = changed.notified() => {}
             () = sleep(DNS_INTERVAL), if is_active => {}

@@ -22,6 +22,7 @@ use overlay_model::{
     cluster::EndpointId,
     tables::{Ifindex, Tables, policy::PolicyId, state::State},
 };
+use overlay_util::throttle::Throttle;
 use tokio::time::sleep;
 
 pub(super) use self::names::Names;
@@ -34,10 +35,9 @@ use crate::flows::{
 
 /// Maximum number of events per turn at the agent's lock.
 const MAX_BATCH: usize = 512;
-/// The least pause between two batches.
-const MIN_PAUSE: Duration = Duration::from_millis(20);
-/// A pause is at least this many times as long as its batch took, which bounds the CPU time that a flood gets.
-const PAUSE_FACTOR: u32 = 9;
+/// The pause between batches, which bounds the CPU time that a flood gets.
+const THROTTLE: Throttle =
+    Throttle { factor: 9, min: Duration::from_millis(20), max: Duration::from_secs(1) };
 
 /// Feeds batches of events to `handle` forever. `handle` returns how long it worked.
 pub(super) async fn run<F: Future<Output = Duration>>(
@@ -54,7 +54,7 @@ pub(super) async fn run<F: Future<Output = Duration>>(
             ready.clear_ready();
         }
         let took = handle(batch).await;
-        sleep((took * PAUSE_FACTOR).max(MIN_PAUSE)).await;
+        sleep(THROTTLE.pause(took)).await;
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn run_firewall<F: Future<Output = Duration>>(handle: impl Fn(V
     };
     loop {
         let took = handle(log.next().await).await;
-        sleep(took * PAUSE_FACTOR).await;
+        sleep(Throttle { min: Duration::ZERO, ..THROTTLE }.pause(took)).await;
     }
 }
 

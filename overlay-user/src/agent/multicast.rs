@@ -20,6 +20,7 @@ use overlay_model::{
         state::{Learned, State},
     },
 };
+use overlay_util::throttle::Throttle;
 use tokio::{
     select,
     time::{MissedTickBehavior, interval, sleep},
@@ -29,11 +30,9 @@ use super::{health::Health, reconciler::Reconciler};
 
 /// The maximum number of messages handled while holding the agent's lock once.
 const MAX_BATCH: usize = 1000;
-/// The pause after a batch, as a multiple of its duration. It limits what a flood of messages costs other work.
-const PAUSE_FACTOR: u32 = 9;
-/// The minimum pause, so that a flood is handled in large batches.
-const MIN_PAUSE: Duration = Duration::from_millis(10);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a batch. It limits what a flood of messages costs other work.
+const THROTTLE: Throttle =
+    Throttle { factor: 9, min: Duration::from_millis(10), max: Duration::from_secs(1) };
 /// A ring buffer that was full yields more bytes than this before it is empty again.
 const LARGE_BACKLOG: usize = SNOOP_RING_BYTES as usize / 2;
 
@@ -70,7 +69,7 @@ pub(super) async fn run<F: Future<Output = Duration>>(reader: SnoopReader, handl
                     ready.clear_ready();
                 }
                 let took = handle(Input::Messages(batch)).await;
-                sleep((took * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+                sleep(THROTTLE.pause(took)).await;
             }
             _ = tick.tick() => {
                 handle(Input::Tick).await;

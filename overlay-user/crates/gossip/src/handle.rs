@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use ipnet::IpNet;
 use overlay_common::Vni;
 use overlay_model::cluster::{EndpointId, EndpointRequest, Service, ServiceId, error::MembershipError};
+use overlay_util::throttle::Throttle;
 use tokio::{
     sync::{Mutex, Notify, watch},
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
@@ -35,9 +36,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// Interval at which peer state is saved.
 pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum pause after a save, as a multiple of its duration, so that a busy host with many endpoints does other work
-/// too.
-const SAVE_PAUSE_FACTOR: u32 = 20;
+/// The pause after a save, so that a busy host with many endpoints does other work too.
+const SAVE_THROTTLE: Throttle = Throttle { factor: 20, min: SAVE_INTERVAL, max: Duration::from_mins(1) };
 /// Delay before retrying a failed bind: a newly assigned address may not be usable yet.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -161,8 +161,7 @@ impl Gossip {
             if !is_saved && Instant::now() >= save_due {
                 let start = Instant::now();
                 self.save_peers(&engine);
-                (save_due, is_saved) =
-                    (Instant::now() + SAVE_INTERVAL.max(start.elapsed() * SAVE_PAUSE_FACTOR), true);
+                (save_due, is_saved) = (Instant::now() + SAVE_THROTTLE.pause(start.elapsed()), true);
             }
         }
     }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use overlay_util::throttle::Throttle;
 use tokio::time::{Instant, sleep_until};
 
 use super::handle::Gossip;
 
-/// Minimum pause between notifications.
-const PAUSE: Duration = Duration::from_millis(20);
-/// The pause is also at least this multiple of the time that the agent took to apply the last change.
-const PAUSE_FACTOR: u32 = 4;
+/// The pause between notifications, after the agent has applied the last change.
+const THROTTLE: Throttle =
+    Throttle { factor: 4, min: Duration::from_millis(20), max: Duration::from_secs(1) };
 
 /// Notifies the agent of cluster changes.
 pub struct GossipSource {
@@ -35,7 +35,7 @@ impl GossipSource {
     pub async fn next(&mut self) {
         // The agent calls again once it has applied the last change.
         if let Some(at) = self.notified_at.take() {
-            self.not_before = Instant::now() + PAUSE.max(at.elapsed() * PAUSE_FACTOR);
+            self.not_before = Instant::now() + THROTTLE.pause(at.elapsed());
         }
         loop {
             sleep_until(self.not_before).await;

@@ -2,6 +2,7 @@
 
 mod identity;
 mod many;
+mod throttle;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 

@@ -9,4 +9,5 @@ pub mod logging;
 pub mod secret_file;
 pub mod state_file;
 pub mod text_file;
+pub mod throttle;
 pub mod words;

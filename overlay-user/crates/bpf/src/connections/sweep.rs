@@ -25,6 +25,7 @@ use overlay_common::{
     map::{Connection, ConnectionKey, ConntrackUsage, Port, PortTracking},
 };
 use overlay_model::datapath::{DatapathError, connections::Presence};
+use overlay_util::throttle::Throttle;
 
 use super::{
     super::{
@@ -42,8 +43,8 @@ use super::{
 
 /// The pause between sweeps, unless closed connections expire sooner.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The pause is at least this many times as long as the sweep, which bounds the CPU time that a large table takes.
-const PAUSE_FACTOR: u32 = 10;
+/// This further pause bounds the CPU time that a large table takes.
+const THROTTLE: Throttle = Throttle { factor: 10, min: Duration::ZERO, max: Duration::from_mins(1) };
 
 /// The sweeping thread. It exits when this is dropped.
 pub(crate) struct Sweeper {
@@ -85,7 +86,7 @@ impl Sweeper {
                     tracing::warn!(%error, "cannot sweep the connection table; trying again");
                     INTERVAL
                 });
-                thread::sleep(start.elapsed() * PAUSE_FACTOR);
+                thread::sleep(THROTTLE.pause(start.elapsed()));
             }
         });
         spawned.map_err(failed("start the sweep of the connection table"))?;
