@@ -33,8 +33,9 @@ mod wiring;
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use futures_util::FutureExt as _;
 use overlay_api::{access::Admins, monitor::Monitor, server, socket::ApiSocket};
-use overlay_bpf::{EventReader, OpenOptions, SnoopReader};
+use overlay_bpf::OpenOptions;
 use overlay_host::{
     firewall::RulesetWatch,
     netlink::watch::{Change, Watch},
@@ -54,7 +55,7 @@ pub use self::{
     upgrade::upgrade,
 };
 use self::{
-    health::{Heartbeat, Notify},
+    health::{Heartbeat, Notify, Tasks},
     wiring::Agent,
 };
 use crate::engine::{self, Events};
@@ -106,25 +107,22 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
     if let Some(trace) = agent.reconciler.datapath.trace() {
         tokio::spawn(trace.run());
     }
-    let snooped = agent.reconciler.datapath.snoop_reader()?;
-    let packet_events = agent.reconciler.datapath.event_reader()?;
     agent.start(events.next().await).await?;
     let (engine, probes) = (Arc::clone(&agent.engine), agent.underlay.probes().clone());
-    tokio::spawn(probes.clone().run(config.vxlan.port));
+    let tasks = agent.health.tasks.clone();
+    tasks.spawn("path probes", &(probes.clone(), config.vxlan.port), |(probes, port)| {
+        probes.run(port).map(Ok)
+    });
     let agent = Arc::new(Mutex::new(agent));
     let (done, stopped) = tokio::sync::oneshot::channel::<()>();
     let heartbeat = Heartbeat::new();
     let handle = control::Handle::new(Arc::clone(&agent), &paths.run_dir, heartbeat.clone());
-    tokio::spawn(handle.clone().drain_queue());
+    spawn_tasks(&tasks, &agent, &handle);
     tokio::spawn(monitor.serve(handle.clone()));
-    let api = tokio::spawn(server::serve(socket, handle.clone(), admins, async move {
+    let api = tokio::spawn(server::serve(socket, handle, admins, async move {
         // Dropping `done` ends the wait.
         let _closed = stopped.await;
     }));
-    tokio::spawn(handle.clone().serve_peers());
-    tokio::spawn(handle.clone().run_label_ports());
-    tokio::spawn(handle.run_host_endpoints());
-    spawn_tasks(&agent, snooped, packet_events);
     tracing::info!(node = config.node.name, "running");
     let mut notify = Notify::from_env();
     notify.ready();
@@ -141,24 +139,33 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
 }
 
 /// Starts the tasks that take turns with the event loop.
-fn spawn_tasks(agent: &Shared, snooped: SnoopReader, packet_events: EventReader) {
-    tokio::spawn(sync_dns(Arc::clone(agent)));
-    let shared = Arc::clone(agent);
-    tokio::spawn(multicast::run(snooped, move |input| {
-        let agent = Arc::clone(&shared);
-        async move { agent.lock().await.handle_multicast(&input) }
-    }));
-    let shared = Arc::clone(agent);
-    tokio::spawn(flows::run(packet_events, move |events| {
-        let agent = Arc::clone(&shared);
-        async move { agent.lock().await.add_events(&events) }
-    }));
-    let shared = Arc::clone(agent);
-    tokio::spawn(flows::run_firewall(move |packets| {
-        let agent = Arc::clone(&shared);
-        async move { agent.lock().await.add_firewall_drops(&packets) }
-    }));
-    tokio::spawn(renew_paths(Arc::clone(agent)));
+fn spawn_tasks(tasks: &Tasks, agent: &Shared, handle: &control::Handle) {
+    tasks.spawn("queued detach requests", handle, |handle| handle.drain_queue().map(Ok));
+    tasks.spawn("requests of peers", handle, |handle| handle.serve_peers().map(Ok));
+    tasks.spawn("ports of labels", handle, |handle| handle.run_label_ports().map(Ok));
+    tasks.spawn("host endpoints", handle, |handle| handle.run_host_endpoints().map(Ok));
+    tasks.spawn("DNS", agent, |agent| sync_dns(agent).map(Ok));
+    tasks.spawn("multicast", agent, snoop_multicast);
+    tasks.spawn("flows", agent, read_flows);
+    tasks.spawn("firewall drops", agent, |agent| read_firewall_drops(agent).map(Ok));
+    tasks.spawn("direct and translated paths", agent, |agent| renew_paths(agent).map(Ok));
+}
+
+async fn snoop_multicast(agent: Shared) -> anyhow::Result<()> {
+    let agent = &*agent;
+    let reader = agent.lock().await.reconciler.datapath.snoop_reader()?;
+    Ok(multicast::run(reader, |input| async move { agent.lock().await.handle_multicast(&input) }).await?)
+}
+
+async fn read_flows(agent: Shared) -> anyhow::Result<()> {
+    let agent = &*agent;
+    let reader = agent.lock().await.reconciler.datapath.event_reader()?;
+    Ok(flows::run(reader, |events| async move { agent.lock().await.add_events(&events) }).await?)
+}
+
+async fn read_firewall_drops(agent: Shared) {
+    let agent = &*agent;
+    flows::run_firewall(|packets| async move { agent.lock().await.add_firewall_drops(&packets) }).await;
 }
 
 /// Follows each change with the DNS server's zone, and watches the server while a network has DNS.
@@ -225,6 +232,7 @@ async fn run_loop(
             () = ruleset.changed() => agent.lock().await.ruleset_changed().await,
             _ = audit.tick() => {
                 let mut agent = agent.lock().await;
+                agent.health.check_tasks();
                 agent.audit().await;
                 notify.status(&agent.status_line());
                 heap::trim();

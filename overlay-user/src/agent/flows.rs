@@ -43,11 +43,9 @@ const THROTTLE: Throttle =
 pub(super) async fn run<F: Future<Output = Duration>>(
     reader: EventReader,
     handle: impl Fn(Vec<PacketEvent>) -> F,
-) {
-    let mut reader = match reader.into_async() {
-        Ok(reader) => reader,
-        Err(error) => return tracing::error!(%error, "cannot read the events; `overlay flows` stays empty"),
-    };
+) -> std::io::Result<()> {
+    let mut reader = reader.into_async()?;
+    // The wait fails only when the runtime shuts down.
     while let Ok(mut ready) = reader.readable_mut().await {
         let batch: Vec<_> = ready.get_inner_mut().take(MAX_BATCH).collect();
         if batch.len() < MAX_BATCH {
@@ -56,6 +54,7 @@ pub(super) async fn run<F: Future<Output = Duration>>(
         let took = handle(batch).await;
         sleep(THROTTLE.pause(took)).await;
     }
+    Ok(())
 }
 
 /// Like `run`, for the packets that our nftables rules drop.

@@ -5,6 +5,7 @@ mod heartbeat;
 mod history;
 mod managers;
 mod notify;
+mod tasks;
 
 use std::{path::Path, time::Instant};
 
@@ -21,6 +22,7 @@ pub(super) use self::{
     heartbeat::Heartbeat,
     managers::{conflict_problem, is_managed},
     notify::Notify,
+    tasks::Tasks,
 };
 use super::clock::unix_time;
 
@@ -34,6 +36,7 @@ pub(super) struct Health {
     /// At most one for each code.
     problems: Vec<Problem>,
     connection_limits: ConnectionLimits,
+    pub(super) tasks: Tasks,
 }
 
 impl Health {
@@ -44,6 +47,7 @@ impl Health {
             notes: Vec::new(),
             problems: Vec::new(),
             connection_limits: ConnectionLimits::default(),
+            tasks: Tasks::default(),
         }
     }
 
@@ -98,6 +102,10 @@ impl Health {
                 format!("{}; endpoint {client} has the most, and is refused first", problem.message);
         }
         self.update(ProblemCode::TableFull, problem);
+    }
+
+    pub(super) fn check_tasks(&mut self) {
+        self.set(ProblemCode::TaskFailed, self.tasks.failures());
     }
 
     /// Replaces the notes and logs the new ones.

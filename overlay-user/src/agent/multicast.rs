@@ -45,14 +45,11 @@ pub(super) enum Input {
 }
 
 /// Feeds snooped messages and timer ticks to `handle` forever. `handle` returns how long it worked.
-pub(super) async fn run<F: Future<Output = Duration>>(reader: SnoopReader, handle: impl Fn(Input) -> F) {
-    let mut reader = match reader.into_async() {
-        Ok(reader) => reader,
-        Err(error) => {
-            tracing::error!(%error, "cannot snoop multicast membership; the known members stay");
-            return;
-        }
-    };
+pub(super) async fn run<F: Future<Output = Duration>>(
+    reader: SnoopReader,
+    handle: impl Fn(Input) -> F,
+) -> std::io::Result<()> {
+    let mut reader = reader.into_async()?;
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

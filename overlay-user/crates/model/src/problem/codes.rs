@@ -279,4 +279,7 @@ problem_codes! {
     UnknownPod, "unknown_pod", Note,
         "NetworkPolicies are enforced, and a local endpoint belongs to no running Pod, so it is isolated",
         "wait for the kubelet to remove a deleted pod; start other containers as Pods";
+    TaskFailed, "task_failed", Degraded,
+        "a background task of the agent has failed within the last minute, and was restarted",
+        "see the agent's log for the cause; restart the agent if it lasts";
 }
