@@ -69,6 +69,8 @@ const WITH_OLDER_RELEASE: [(Tier, &str, Release); 7] = [
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Encryption, "sites::"),
+    // A cluster with the maximum number of endpoints takes minutes of CPU time.
+    (Tier::Cluster, "full::"),
     // Each fault takes seconds to diagnose and to cure. CI keeps those of containers and of egress.
     (Tier::Cluster, "faults::caveats::"),
     (Tier::Cluster, "faults::remedies::"),
