@@ -171,11 +171,11 @@ impl Selection {
         match self {
             Self::Quick => &[
                 "Quick tests: unit tests, the BPF programs, and traffic between hosts in network namespaces.",
-                "They take about 5 minutes on 2 cores. The first run also compiles everything, which takes longer.",
+                "They take about 3 minutes on 2 cores. The first run also compiles everything, which takes longer.",
                 "For the other tiers, run `cargo xtask test --rest` (installs Docker and QEMU); see docs/testing.md.",
             ],
             Self::Rest => &[
-                "The tests that CI runs after `cargo xtask test`. They take about 30 minutes on 2 cores.",
+                "The tests that CI runs after `cargo xtask test`. They take 30 to 50 minutes on 2 cores.",
                 "Of `docker` and `sim` they are a sample; `cargo xtask test all` runs everything.",
             ],
             Self::Full | Self::One(_) => &[],
