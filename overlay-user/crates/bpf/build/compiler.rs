@@ -54,6 +54,8 @@ pub(crate) fn compile(
         .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .env_remove("RUSTC_WRAPPER")
         .env_remove("RUSTFLAGS")
+        // Only a build script has this variable, and cargo rebuilds aya-ebpf when it changes.
+        .env_remove("HOST")
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
         // An incremental build disables MIR inlining, and the verifier rejects the result.
         .env("CARGO_INCREMENTAL", "0")
