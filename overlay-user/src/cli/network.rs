@@ -1,10 +1,10 @@
 //! `overlay network`.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use overlay_api::{
     client::{Client, TIMEOUT},
     server::EditOptions,
-    types::{self, NetworkInfo},
+    types::{self, NetworkInfo, Status},
 };
 
 use super::{
@@ -18,18 +18,31 @@ const NETWORKS: &str = "/v1/networks";
 pub(super) async fn run(client: &Client, command: &Network) -> Result<String> {
     match command {
         Network::Create(args) => {
-            let path = EditOptions::forwarding(args.publish).append_to(NETWORKS);
+            let path = options(client, args.publish).await?.append_to(NETWORKS);
             let created: NetworkInfo = client.post(&path, &create(args), &[], TIMEOUT).await?;
             render(args.output, &created, output::network)
         }
         Network::Update(args) => {
-            let options = EditOptions::forwarding(args.publish);
+            let options = options(client, args.publish).await?;
             resource::update(client, NETWORKS, &args.named, &update(args), options, output::network).await
         }
         Network::List(output) => resource::list(client, NETWORKS, *output, output::networks).await,
         Network::Show(named) => resource::show(client, NETWORKS, named, output::network).await,
         Network::Delete(Named { name, output }) => resource::delete(client, NETWORKS, name, *output).await,
     }
+}
+
+/// An agent of an earlier release would ignore `--publish`.
+async fn options(client: &Client, publish: Option<bool>) -> Result<EditOptions> {
+    if publish == Some(true) {
+        let Status { version, .. } = client.get("/v1/status").await?;
+        let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+        ensure!(
+            numbers.ge([0, 4]),
+            "the agent runs version {version}, which has no --publish; restart it with this version"
+        );
+    }
+    Ok(EditOptions::forwarding(publish))
 }
 
 fn create(args: &NetworkCreate) -> types::NetworkCreate {

@@ -1,6 +1,6 @@
 //! A node of 0.3.0 beside the settings that it does not know.
 
-use std::time::Duration;
+use std::{process::Command, time::Duration};
 
 use anyhow::Result;
 use overlay_lab::{Netns, Release, run, until, wait_for};
@@ -39,6 +39,18 @@ fn an_earlier_release_protects_containers_and_loses_no_setting() -> Result<()> {
 
     let refusal = overlay(0, "network create blue --publish").expect_err("refused").to_string();
     assert!(refusal.contains("node \"h2\" runs a version without --publish"), "{refusal}");
+    let mut todays = Command::new(&hosts[0].overlay);
+    todays.envs(hosts[1].environment()).args([
+        "network",
+        "create",
+        "blue",
+        "--subnet=10.3.0.0/24",
+        "--publish",
+    ]);
+    assert!(
+        run(&mut todays).expect_err("its agent would ignore the flag").to_string().contains("restart it")
+    );
+    overlay(1, "network show blue").expect_err("nothing was created");
     overlay(1, "network update red --mtu 1400")?;
     until("the update arrives, and --publish stays", TIMEOUT, || {
         overlay(0, &format!("{CREATE} --mtu 1400"))
