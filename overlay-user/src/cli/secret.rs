@@ -14,8 +14,6 @@ use rustix::fs::{FileType, Mode, fchmod, fstat};
 
 use super::output::print_error;
 
-/// Maximum size of a file with a token.
-const MAX_BYTES: u64 = 16 << 10;
 /// The permission bits of the group and of others.
 const SHARED: u32 = 0o077;
 
@@ -23,16 +21,16 @@ const SHARED: u32 = 0o077;
 pub(super) fn read_token(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     let read = if path != "-" {
-        open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)
+        open(path)?.take(JoinToken::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)
     } else if io::stdin().is_terminal() {
         eprint!("Token: ");
         io::stdin().lock().read_until(b'\n', &mut bytes)
     } else {
-        io::stdin().take(MAX_BYTES + 1).read_to_end(&mut bytes)
+        io::stdin().take(JoinToken::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)
     };
     let remedy = "give the output of `overlay cluster token`";
     let length = read.map_err(|error| anyhow!("cannot read the token: {error}; {remedy}"))?;
-    ensure!(length as u64 <= MAX_BYTES, "the input is too long for a token; {remedy}");
+    ensure!(length as u64 <= JoinToken::MAX_FILE_BYTES, "the input is too long for a token; {remedy}");
     let text = text_file::decode(bytes).map_err(anyhow::Error::msg)?;
     // `cluster key install` prints the key's ID before the token.
     let token = text.split_whitespace().next_back();

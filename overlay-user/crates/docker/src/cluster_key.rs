@@ -21,8 +21,6 @@ use super::{
 
 /// Timeout for fetching the key from one manager.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum size of a file with a token.
-const MAX_TOKEN_BYTES: u64 = 16 << 10;
 
 /// Why there is no key.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +90,7 @@ fn configured_token(setting: &str) -> Result<JoinToken, KeyError> {
         );
         return setting.parse().map_err(KeyError::Set);
     }
-    let text = text_file::read(Path::new(setting), MAX_TOKEN_BYTES);
+    let text = text_file::read(Path::new(setting), JoinToken::MAX_FILE_BYTES);
     let text = text.map_err(|message| KeyError::File { path: setting.to_owned(), message })?;
     text.trim().parse().map_err(KeyError::Set)
 }

@@ -13,7 +13,7 @@ use std::{
 use futures_util::StreamExt as _;
 use overlay_api::types::{self, BuiltinNetwork, EndpointInfo, EndpointLabels, NetworkInfo, Notes};
 use overlay_model::{
-    cluster::check_name,
+    cluster::{MAX_NAME_LENGTH, check_name},
     problem::{Problem, ProblemCode},
 };
 use overlay_util::words::quoted;
@@ -36,8 +36,6 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 const SHORT_DEBOUNCE: Duration = Duration::from_millis(25);
 /// Delay before reconnecting to an unreachable engine.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum length of a name in the cluster: one DNS label.
-const MAX_NAME: usize = 63;
 
 /// Keeps the agent's names in sync forever.
 pub(super) async fn run<A: AgentApi>(engine: Dockerd, driver: Arc<Driver<A>>) {
@@ -301,5 +299,5 @@ async fn label_networks<A: AgentApi>(
 
 /// Truncates a name to the cluster's limit. A task's name ends in an ID, which is safe to cut.
 pub(super) fn shortened(name: &str) -> String {
-    name.chars().take(MAX_NAME).collect()
+    name.chars().take(MAX_NAME_LENGTH).collect()
 }

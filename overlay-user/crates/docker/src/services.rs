@@ -16,6 +16,7 @@ use std::{
 
 use overlay_api::types::{Problem, ServiceInfo, ServicePut};
 use overlay_model::problem::{self, ProblemCode};
+use overlay_util::throttle::Throttle;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
@@ -29,18 +30,13 @@ use super::{
     publish::{self, LEADER_GRACE, SwarmView},
 };
 
-/// Minimum interval between polls.
-const MIN_INTERVAL: Duration = Duration::from_millis(400);
-/// The interval as a multiple of a poll's duration, so that a large swarm is polled less often.
-const BACKOFF_FACTOR: u32 = 5;
-/// Maximum interval between polls, which still lets the cluster learn of changes in time.
-const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// A large swarm is polled less often, but the cluster still learns of changes in time.
+const POLLS: Throttle = Throttle { factor: 5, min: Duration::from_millis(400), max: Duration::from_secs(1) };
 /// How long to poll at the minimum interval after a change.
 const FAST_POLL_PERIOD: Duration = Duration::from_secs(10);
-/// Minimum and maximum interval between listings of the cluster's endpoints.
-const ENDPOINT_INTERVAL: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(5)];
-/// That interval as a multiple of a listing's duration.
-const ENDPOINT_BACKOFF_FACTOR: u32 = 50;
+/// The pause between listings of the cluster's endpoints.
+const LISTINGS: Throttle =
+    Throttle { factor: 50, min: Duration::from_millis(500), max: Duration::from_secs(5) };
 /// Delay between a service event and the change of its tasks.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
 /// Interval between checks of whether this host is the leader.
@@ -80,8 +76,7 @@ async fn watch_endpoints<A: AgentApi>(engine: &Dockerd, driver: &Driver<A>, upda
                 updated.notify_one();
             }
         }
-        sleep((start.elapsed() * ENDPOINT_BACKOFF_FACTOR).clamp(ENDPOINT_INTERVAL[0], ENDPOINT_INTERVAL[1]))
-            .await;
+        sleep(LISTINGS.pause(start.elapsed())).await;
     }
 }
 
@@ -123,7 +118,7 @@ async fn poll<A: AgentApi>(
                 send_view(labels, None);
                 policies.send_replace(None);
                 state.leadership = Leadership::default();
-                MAX_INTERVAL
+                POLLS.max
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot list services; will retry");
@@ -150,9 +145,9 @@ fn send_view(labels: &watch::Sender<Option<SwarmView>>, seen: Option<SwarmView>)
 /// The delay until the next poll, given the last poll's duration and the time of the last change.
 fn pause(took: Duration, changed: Option<Instant>) -> Duration {
     if is_recent(changed) {
-        return MIN_INTERVAL;
+        return POLLS.min;
     }
-    (took * BACKOFF_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    POLLS.pause(took)
 }
 
 fn is_recent(changed: Option<Instant>) -> bool {

@@ -7,9 +7,9 @@ use super::*;
 #[test]
 fn polling_backs_off_on_a_slow_swarm_except_after_a_change() {
     let slow = Duration::from_millis(300);
-    assert_eq!(pause(slow, None), MAX_INTERVAL);
-    assert_eq!(pause(Duration::from_millis(10), None), MIN_INTERVAL);
-    assert_eq!(pause(slow, Some(Instant::now())), MIN_INTERVAL);
+    assert_eq!(pause(slow, None), POLLS.max);
+    assert_eq!(pause(Duration::from_millis(10), None), POLLS.min);
+    assert_eq!(pause(slow, Some(Instant::now())), POLLS.min);
 }
 
 #[tokio::test(start_paused = true)]

@@ -50,6 +50,9 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 impl JoinToken {
+    /// Maximum size of a file with a token.
+    pub const MAX_FILE_BYTES: u64 = 16 << 10;
+
     /// Creates a token from a key and seeds.
     ///
     /// # Errors
