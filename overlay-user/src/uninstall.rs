@@ -30,10 +30,10 @@ pub fn remove(paths: &Paths) -> anyhow::Result<()> {
     };
     // Devices before programs, so that no port exists without its anti-spoofing checks.
     step("veths and neighbour entries".into(), remove_devices());
-    for family in Family::ALL {
-        step(format!("{family} forwarding"), family.set_forwarding(false).map_err(|e| e.to_string()));
-    }
-    step("the nftables table `inet overlay`".into(), firewall::remove().map_err(|e| e.to_string()));
+    step(
+        "IP forwarding and the nftables table `inet overlay`".into(),
+        remove_firewall().map_err(|e| e.to_string()),
+    );
     step(
         format!("pins in {}", paths.pin_dir.display()),
         overlay_bpf::uninstall(&paths.pin_dir).map_err(|e| e.to_string()),
@@ -62,6 +62,13 @@ fn agent_runs(run_dir: &Path) -> anyhow::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => bail!("cannot open {}: {error}", run_dir.display()),
     }
+}
+
+/// What restricts our IP forwarding stays for as long as that is on.
+fn remove_firewall() -> anyhow::Result<()> {
+    Family::ALL.into_iter().try_for_each(|family| family.set_forwarding(false))?;
+    firewall::sync_transit_rules(&firewall::Rules::default())?;
+    Ok(firewall::remove()?)
 }
 
 /// Removes our veths, headroom bridge, TAP, vxlan and WireGuard devices, routes and neighbour entries in this network namespace.

@@ -145,7 +145,13 @@ impl Firewall {
         // Our forwarding is on only while the table restricts it.
         let own = forwarding::own_families(state, bindings);
         forwarding::switch(Family::ALL.into_iter().filter(|family| !own.contains(family)), false);
-        self.no_transit = own.iter().copied().map(NoTransit::read).collect();
+        match own.iter().copied().map(NoTransit::read).collect() {
+            Ok(no_transit) => self.no_transit = no_transit,
+            Err(error) => {
+                health.set(ProblemCode::Firewall, Some(format!("cannot list the bridges: {error}")));
+                return false;
+            }
+        }
         let rules = self.desired_rules(state, bindings);
         let is_unchanged = self.applied.as_ref() == Some(&rules);
         if is_unchanged && rules == Rules::default() {
@@ -164,11 +170,13 @@ impl Firewall {
             findings.repaired("filter", "table inet overlay: altered".to_owned());
         }
         let is_installed = result.is_ok();
+        let unrestricted = firewall::sync_transit_rules(&rules).err();
+        let unrestricted = unrestricted.map(|error| format!("cannot change the routing rules: {error}"));
         forwarding::switch(own, is_installed);
         if is_installed {
             set_route_localnet(&rules, true);
         }
-        health.set(ProblemCode::Firewall, result.err().map(|error| error.to_string()));
+        health.set(ProblemCode::Firewall, result.err().map(|error| error.to_string()).or(unrestricted));
         health.set(
             ProblemCode::ForwardRules,
             self.sync_forward_rules(&rules).err().map(|error| error.to_string()),

@@ -116,6 +116,9 @@ fn the_host_forwards_for_the_network_and_for_nothing_else() -> Result<()> {
     assert!(router.has_advertised_route());
     router.advertise(0)?;
     assert_eq!(router.routes(), [false; 2]);
+    // The routing rules of a VPN precede ours.
+    router.host().netns.ip("rule add priority 5270 lookup main")?;
+    assert_eq!(router.routes(), [false; 2]);
     assert!(router.overlay("drops")?.contains("not_forwarded"));
 
     serve_source(&router.container, (IpAddr::from([0; 4]), 80));
@@ -141,6 +144,27 @@ fn the_host_forwards_for_the_network_and_for_nothing_else() -> Result<()> {
     router.lab.hosts[0].stop_agent()?;
     router.overlay("uninstall")?;
     assert_eq!(GLOBAL.map(|name| router.setting(name)), ["1", "0"]);
+    Ok(())
+}
+
+#[test]
+fn the_host_routes_nothing_else_without_the_agent_and_its_table() -> Result<()> {
+    let mut router = Router::new("fwdflush")?;
+    let rules =
+        |router: &Router| ["-4 rule", "-6 rule"].map(|list| router.host().netns.ip(list).expect(list));
+    let before = rules(&router);
+    router.publish()?;
+    router.overlay("network create red --subnet 10.2.0.0/24 --publish")?;
+    wait_for("the rules are replaced", CONVERGE_TIMEOUT, || rules(&router)[0].contains("10.2.0.0/24"));
+    router.lab.hosts[0].kill_agent()?;
+    assert!(addresses(OUTSIDE).into_iter().all(|ip| router.container.ping(ip)));
+    router.host().netns.run(&["nft", "flush ruleset"])?;
+    assert_eq!(router.routes(), [false; 2]);
+
+    router.host().netns.ip("rule delete blackhole priority 32765")?;
+    assert_eq!(router.routes(), [true, false], "the control");
+    router.overlay("uninstall")?;
+    assert_eq!(rules(&router), before);
     Ok(())
 }
 

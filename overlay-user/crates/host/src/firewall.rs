@@ -51,7 +51,7 @@ pub use self::{
     mesh::RestrictedPort,
     others::{OtherFirewall, drops_input, other_firewalls},
     standby::Standby,
-    transit::NoTransit,
+    transit::{NoTransit, sync_transit_rules},
     watch::RulesetWatch,
 };
 #[doc(hidden)]

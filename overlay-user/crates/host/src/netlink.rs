@@ -23,6 +23,7 @@ pub mod socket;
 pub mod sysctl;
 mod tap;
 pub mod tc;
+pub(crate) mod transit_rules;
 mod underlay;
 pub mod veth;
 pub mod watch;

@@ -16,7 +16,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use overlay_common::header::protocol;
 use overlay_model::tables::Ifindex;
 
-use super::{generic, routes::gateway};
+use super::{generic, routes::gateway, transit_rules};
 
 const MAIN_TABLE: u32 = 254;
 /// The tables `default`, `main` and `local`.
@@ -143,6 +143,9 @@ fn all_rules(like: IpAddr) -> io::Result<Vec<RoutingRule>> {
     let replies = generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetRule(message), NLM_F_DUMP)?;
     let read = |reply: &RouteNetlinkMessage| {
         let RouteNetlinkMessage::NewRule(message) = reply else { return None };
+        if transit_rules::is_ours(message) {
+            return None;
+        }
         let mut rule = RoutingRule { priority: 0, table: message.header.table.into() };
         for attribute in &message.attributes {
             if let RuleAttribute::Priority(priority) = attribute {

@@ -94,14 +94,14 @@ fn is_bridge(link: &Link) -> bool {
     link.kind.as_deref() == Some("bridge")
 }
 
-/// The names of all bridges; none if they cannot be listed.
-pub(crate) fn bridge_names() -> Vec<String> {
+/// The names of all bridges.
+pub(crate) fn bridge_names() -> std::io::Result<Vec<String>> {
     let mut filter = LinkMessage::default();
     filter.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]));
     let replies =
-        super::generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetLink(filter), NLM_F_DUMP);
-    let links = replies.into_iter().flatten().filter_map(super::links::link_of_reply);
-    links.filter(is_bridge).map(|link| link.name).collect()
+        super::generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetLink(filter), NLM_F_DUMP)?;
+    let links = replies.into_iter().filter_map(super::links::link_of_reply);
+    Ok(links.filter(is_bridge).map(|link| link.name).collect())
 }
 
 /// The bridges that have the names which Docker and podman give theirs.
