@@ -279,6 +279,12 @@ problem_codes! {
     UnknownPod, "unknown_pod", Note,
         "NetworkPolicies are enforced, and a local endpoint belongs to no running Pod, so it is isolated",
         "wait for the kubelet to remove a deleted pod; start other containers as Pods";
+    FallingBehind, "falling_behind", Degraded,
+        "a change has waited for more than 10 s, and is not in effect on this node yet",
+        "fix the node's other problems, and check that the host has CPU time to spare";
+    StateLost, "state_lost", Degraded,
+        "a state file and its backup were both unusable",
+        "restore the file from a backup of the state directory, and restart the agent";
     TaskFailed, "task_failed", Degraded,
         "a background task of the agent has failed within the last minute, and was restarted",
         "see the agent's log for the cause; restart the agent if it lasts";
