@@ -1,15 +1,11 @@
 //! Replaces full maps with larger ones while the programs run.
 //!
 //! A map's capacity is fixed, and so are a program's maps. So a growth builds the set `Set::Larger`: copies of the maps
-//! that grow, all other maps shared, and the programs loaded again. Both sets hold the same tables, because the agent
-//! writes none meanwhile. So it does not matter which of them handles a frame while the links are swapped. A change of the
+//! that grow, all other maps shared, and the programs loaded again. The entries are copied after the load, and the agent
+//! writes none from then on. So it does not matter which of them handles a frame while the links are swapped. A change of the
 //! programs' variant takes the same steps.
 
-use std::{
-    mem,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{mem, os::fd::OwnedFd, path::Path, sync::Arc, time::Instant};
 
 use aya::maps::MapData;
 use overlay_host::netlink::device_name;
@@ -19,7 +15,7 @@ use overlay_model::{
 };
 
 use super::{
-    Bpf,
+    Bpf, TraceReader,
     batch::RawMap,
     capacities::Capacities,
     counters::CounterCopy,
@@ -29,6 +25,7 @@ use super::{
     hooks::{self, AttachMode},
     layouts::{Capacity, LAYOUTS},
     load,
+    loader::{Loaded, Purpose, RETRY_DELAY},
     maps::Maps,
     meta,
     pins::{Pins, Set},
@@ -36,8 +33,14 @@ use super::{
     variant::Variant,
 };
 
-/// How long a refusal stands: shorter than the interval of the audit, which retries.
-const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// The set that is being built.
+pub(super) struct Replacement {
+    capacities: Capacities,
+    pub(super) variant: Variant,
+    started: Instant,
+    /// Keeps `overlay upgrade` from swapping programs meanwhile.
+    _lock: OwnedFd,
+}
 
 /// The last refusals, which keep the remaining steps of a large plan cheap.
 #[derive(Default)]
@@ -67,25 +70,35 @@ impl Bpf {
             self.refusals.growth.as_ref().filter(|(at, _)| at.elapsed() < RETRY_DELAY)
         {
             DatapathError::NotGrown { map, reason: reason.clone() }
+        } else if self.loader.is_busy() {
+            DatapathError::Loading
         } else {
-            let Err(error) = self.grow(map, ops) else { return Ok(()) };
-            self.refusals.growth = Some((Instant::now(), error.to_string()));
-            DatapathError::NotGrown { map, reason: error.to_string() }
+            match self.grow(map, ops) {
+                Ok(()) => return Ok(()),
+                Err(DatapathError::Loading) => DatapathError::Loading,
+                Err(error) => {
+                    self.refusals.growth = Some((Instant::now(), error.to_string()));
+                    DatapathError::NotGrown { map, reason: error.to_string() }
+                }
+            }
         };
         self.refusals.full = Some(Instant::now());
         Err(error)
     }
 
     fn grow(&mut self, full: &'static str, ops: &[Op]) -> Result<(), DatapathError> {
-        let (start, _lock) = (Instant::now(), self.pins.exclude_swaps()?);
-        // An earlier growth may have failed to undo itself.
-        undo(&self.pins, self.stage)?;
-        let before = self.maps.capacities.clone();
-        let after = before.grown(full, &self.maps.needed(&self.pins.maps(self.stage.maps()), ops)?);
-        self.replace_set(&after, self.variant())?;
-        let grown = after.iter().filter(|(name, capacity)| before.of(name) != Some(*capacity));
+        let needed = self.maps.needed(&self.pins.maps(self.stage.maps()), ops)?;
+        self.build_set(Purpose::Growth, self.maps.capacities.grown(full, &needed), self.variant())
+    }
+
+    pub(super) fn finish_growth(&mut self, new: &Replacement, loaded: Loaded) -> Result<(), DatapathError> {
+        let grown =
+            new.capacities.iter().filter(|(name, capacity)| self.maps.capacities.of(name) != Some(*capacity));
         let capacities: Vec<_> = grown.map(|(name, capacity)| format!("{name}={capacity}")).collect();
-        tracing::info!(capacities = capacities.join(" "), took = ?start.elapsed(), "the maps have grown");
+        self.replace_set(new, loaded)
+            .inspect_err(|error| self.refusals.growth = Some((Instant::now(), error.to_string())))?;
+        self.refusals = Refusals::default();
+        tracing::info!(capacities = capacities.join(" "), took = ?new.started.elapsed(), "the maps have grown");
         Ok(())
     }
 
@@ -94,15 +107,41 @@ impl Bpf {
         Variant::of(&self.pins.progs(self.stage.progs()))
     }
 
-    /// Replaces the programs with those of another variant. On an error the old ones stay in use.
-    pub(super) fn switch_to(&mut self, variant: Variant) -> Result<(), DatapathError> {
-        let _lock = self.pins.exclude_swaps()?;
+    /// Loads `Set::Larger`, which shares the maps whose capacity stays. No other load may be running.
+    pub(super) fn build_set(
+        &mut self,
+        purpose: fn(Replacement) -> Purpose,
+        capacities: Capacities,
+        variant: Variant,
+    ) -> Result<(), DatapathError> {
+        let (started, lock) = (Instant::now(), self.pins.exclude_swaps()?);
+        // An earlier growth may have failed to undo itself.
         undo(&self.pins, self.stage)?;
-        self.replace_set(&self.maps.capacities.clone(), variant)
+        let new = Replacement { capacities: capacities.clone(), variant, started, _lock: lock };
+        let (pins, before) = (Arc::clone(&self.pins), self.maps.capacities.clone());
+        let (stage, options) = (self.stage, self.options);
+        self.load(purpose(new), move || {
+            let (from, to) = (pins.maps(stage.maps()), pins.maps(Set::Larger));
+            pins.create(Set::Larger)?;
+            for layout in LAYOUTS.iter().filter(|layout| capacities.of(layout.0) == before.of(layout.0)) {
+                let map = MapData::from_pin(from.join(layout.0)).map_err(on_map(layout.0))?;
+                map.pin(to.join(layout.0)).map_err(|error| refused_by_kernel(&error))?;
+            }
+            let trace = load::load(&pins, (Set::Larger, Set::Larger), &options, &capacities, variant)?;
+            // The agent may attach any loaded program before the links are swapped.
+            for program in load::ON_DEMAND {
+                let is_in = |set| pins.progs(set).join(program.name()).exists();
+                if is_in(stage.progs()) && !is_in(Set::Larger) {
+                    load::add(&to, &pins.progs(Set::Larger), &options, program)?;
+                }
+            }
+            Ok(trace)
+        })
     }
 
-    fn replace_set(&mut self, capacities: &Capacities, variant: Variant) -> Result<(), DatapathError> {
-        if let Err(error) = self.replace_maps(capacities, variant) {
+    /// On an error the old set stays in use.
+    pub(super) fn replace_set(&mut self, new: &Replacement, loaded: Loaded) -> Result<(), DatapathError> {
+        if let Err(error) = loaded.and_then(|trace| self.replace_maps(&new.capacities, trace)) {
             if let Err(error) = undo(&self.pins, self.stage) {
                 tracing::warn!(%error, "cannot undo a failed growth; the audit repairs the links");
             }
@@ -114,17 +153,16 @@ impl Bpf {
         Ok(())
     }
 
-    /// Builds the larger set, swaps the links, and exchanges it with the set that the agent writes.
-    fn replace_maps(&mut self, capacities: &Capacities, variant: Variant) -> Result<(), DatapathError> {
+    /// Fills the larger set, swaps the links, and exchanges it with the set that the agent writes.
+    fn replace_maps(
+        &mut self,
+        capacities: &Capacities,
+        trace: Option<TraceReader>,
+    ) -> Result<(), DatapathError> {
         let (from, to) = (self.pins.maps(self.stage.maps()), self.pins.maps(Set::Larger));
         let progs = self.pins.progs(Set::Larger);
-        self.pins.create(Set::Larger)?;
+
         let is_shared = |name| capacities.of(name) == self.maps.capacities.of(name);
-        for layout in LAYOUTS.iter().filter(|layout| is_shared(layout.0)) {
-            let map = MapData::from_pin(from.join(layout.0)).map_err(on_map(layout.0))?;
-            map.pin(to.join(layout.0)).map_err(|error| refused_by_kernel(&error))?;
-        }
-        let trace = load::load(&self.pins, (Set::Larger, Set::Larger), &self.options, capacities, variant)?;
         for layout in LAYOUTS.iter().filter(|layout| !is_shared(layout.0)) {
             if let Capacity::Grows { .. } = layout.4 {
                 copy(&from.join(layout.0), &to.join(layout.0)).map_err(refused(layout.0))?;

@@ -30,6 +30,7 @@ mod kernel_drops;
 mod layouts;
 mod link;
 mod load;
+mod loader;
 mod maps;
 mod meta;
 mod multicast;
@@ -63,6 +64,7 @@ use overlay_model::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    sync::Arc,
     time::Instant,
 };
 
@@ -73,6 +75,7 @@ use self::{
     failpoint::failpoint,
     grace::Freed,
     growth::Refusals,
+    loader::Loader,
     maps::Maps,
     meta::Found,
     pins::{Pins, Set},
@@ -120,7 +123,8 @@ pub struct OpenOptions {
 
 /// The BPF datapath.
 pub struct Bpf {
-    pins: Pins,
+    pins: Arc<Pins>,
+    loader: Loader,
     maps: Maps,
     stage: Stage,
     /// The invalid entries that the last read found.
@@ -179,7 +183,8 @@ impl Bpf {
         hooks::sweep(&pins)?;
         let (migration, freed) = ((!is_shared).then(Migration::default), Freed::default());
         let mut this = Self {
-            pins,
+            pins: Arc::new(pins),
+            loader: Loader::default(),
             maps,
             stage,
             unreadable: Vec::new(),
@@ -235,7 +240,7 @@ impl Bpf {
     }
 
     fn attach(&mut self, hook: Hook) -> Result<(), DatapathError> {
-        stage::ensure_loaded(&self.pins, self.stage, &self.options, hook.program)?;
+        self.ensure_loaded(hook.program)?;
         let first = if let Stage::All { complete: whole, untouched: true } = self.stage {
             self.maps.copy_counters(&self.pins.maps(Set::Current))?;
             self.maps.connections.set_complete(self.migration.is_none())?;
@@ -255,7 +260,10 @@ impl Bpf {
             hook,
             self.options.attach_mode,
         );
-        if matches!(result, Err(DatapathError::HeldElsewhere { .. })) && self.stage == Stage::Committed {
+        if matches!(result, Err(DatapathError::HeldElsewhere { .. }))
+            && self.stage == Stage::Committed
+            && !self.loader.is_busy()
+        {
             // That link may be held indefinitely. Stage a second copy of the programs, which takes over when the link
             // is released.
             let _trace = stage_next(&self.pins, Set::Current, &self.options)?;

@@ -95,16 +95,14 @@ pub(super) fn stage_next(
 }
 
 /// Loads a program that the set in use lacks.
-pub(super) fn ensure_loaded(
+pub(super) fn add(
     pins: &Pins,
     stage: Stage,
     options: &OpenOptions,
     program: Program,
 ) -> Result<(), DatapathError> {
     let (maps, progs) = (pins.maps(stage.maps()), pins.progs(stage.progs()));
-    if progs.join(program.name()).exists() {
-        return Ok(());
-    }
+
     let load = || load::add(&maps, &progs, options, program);
     if stage == Stage::Committed { meta::extend(&maps, &progs, load) } else { load() }
 }

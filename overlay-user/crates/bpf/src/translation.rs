@@ -78,11 +78,12 @@ impl Bpf {
         self.translations_due = Instant::now() + SWEEP_INTERVAL;
         let (variant, is_needed) = (self.variant(), is_needed());
         let is_in_use = if variant == Variant::Full { self.sweep(is_needed) } else { Ok(false) };
-        let result = is_in_use.and_then(|is_in_use| {
-            let switched = self.ensure_variant(variant, is_needed || is_in_use);
-            switched.inspect_err(|_| self.translations_due += RETRY_INTERVAL)
-        });
-        Some(result)
+        // A failed sweep must not keep a finished load waiting.
+        let switched = self.ensure_variant(variant, is_needed || !matches!(is_in_use, Ok(false)));
+        if !matches!(switched, Ok(()) | Err(DatapathError::Loading)) {
+            self.translations_due += RETRY_INTERVAL;
+        }
+        Some(is_in_use.and(switched))
     }
 
     /// Returns whether there were host connections.

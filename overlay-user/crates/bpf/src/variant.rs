@@ -5,7 +5,11 @@ use std::path::Path;
 use aya::programs::ProgramInfo;
 use overlay_model::{datapath::DatapathError, tables::Program};
 
-use super::Bpf;
+use super::{
+    Bpf,
+    growth::{self, Replacement},
+    loader::{Loaded, Purpose},
+};
 
 /// Which programs of the object a set runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,10 +46,29 @@ impl Bpf {
     pub(super) fn ensure_variant(&mut self, running: Variant, translates: bool) -> Result<(), DatapathError> {
         let balances = self.maps.known_node.as_ref().is_some_and(|node| node.balances);
         let needed = if translates || balances { Variant::Full } else { Variant::Base };
-        if needed != running {
-            self.switch_to(needed)?;
-            tracing::info!(variant = ?needed, "the programs were replaced");
+        if let Some((Purpose::Variant(new), loaded)) =
+            self.loader.take(|purpose| matches!(purpose, Purpose::Variant(_)))
+        {
+            // Steps may have waited for the loader.
+            self.loader.wake();
+            return if new.variant == needed {
+                self.finish_switch(&new, loaded)
+            } else {
+                growth::undo(&self.pins, self.stage)
+            };
         }
+        if needed == running {
+            Ok(())
+        } else if self.loader.is_busy() {
+            Err(DatapathError::Loading)
+        } else {
+            self.build_set(Purpose::Variant, self.maps.capacities.clone(), needed)
+        }
+    }
+
+    pub(super) fn finish_switch(&mut self, new: &Replacement, loaded: Loaded) -> Result<(), DatapathError> {
+        self.replace_set(new, loaded)?;
+        tracing::info!(variant = ?new.variant, "the programs were replaced");
         Ok(())
     }
 }

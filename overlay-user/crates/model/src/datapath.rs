@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf};
 use overlay_common::Vni;
 use overlay_util::dir_lock::pid_text;
 
+use self::policy_gaps::PolicyGaps;
 use crate::tables::{
     Ifindex, Tables,
     plan::{self, Op},
@@ -12,6 +13,7 @@ use crate::tables::{
 
 pub mod connections;
 pub mod fake;
+mod policy_gaps;
 pub mod translation;
 
 /// Above this many steps, cloning the desired tables is cheaper than replaying each step on the installed ones.
@@ -19,7 +21,8 @@ const CLONE_THRESHOLD: usize = 10_000;
 
 /// Stores the tables and forwards packets by them.
 ///
-/// A step takes a few system calls. If it finds a map full, it also waits for the map to grow, about half a second.
+/// A step takes a few system calls. One that needs a larger map or another program waits for it, or fails with
+/// `DatapathError::Loading`.
 pub trait Datapath {
     /// Reads the installed tables.
     fn read(&mut self) -> Result<Tables, DatapathError>;
@@ -75,12 +78,10 @@ pub trait Datapath {
     /// Tries every step. Returns the sorted indices of the skipped steps, and the first error.
     fn try_all(&mut self, ops: &[Op]) -> (Vec<usize>, Result<(), DatapathError>) {
         let (mut skipped, mut failed, mut next) = (Vec::new(), None, 0);
-        let mut lacks_policy = false;
+        let mut gaps = PolicyGaps::default();
         while let Some(op) = ops.get(next) {
             // Incomplete tables must not become active. The active set keeps forwarding.
-            if self.is_staged() && failed.is_some() && matches!(op, Op::Attach(_))
-                || lacks_policy && op.needs_policy()
-            {
+            if self.is_staged() && failed.is_some() && matches!(op, Op::Attach(_)) || gaps.blocks(op) {
                 skipped.push(next);
                 next += 1;
                 continue;
@@ -89,7 +90,9 @@ pub trait Datapath {
             next += done;
             if let Err(error) = result {
                 failed.get_or_insert(error);
-                lacks_policy |= ops.get(next).is_some_and(Op::prepares_policy);
+                if let Some(op) = ops.get(next) {
+                    gaps.record(op);
+                }
                 skipped.push(next);
                 next += 1;
             }
@@ -192,6 +195,15 @@ pub enum DatapathError {
     NotGrown {
         /// The name of the map.
         map: &'static str,
+        /// What failed.
+        reason: String,
+    },
+    /// The step needs programs that are still being loaded.
+    #[error("the programs are being loaded; try again")]
+    Loading,
+    /// The step needs a program that has just failed to load.
+    #[error("{reason}")]
+    NotLoaded {
         /// What failed.
         reason: String,
     },

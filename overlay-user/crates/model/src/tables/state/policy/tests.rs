@@ -135,6 +135,20 @@ fn a_port_keeps_its_rules_if_the_new_ones_cannot_be_written() {
     }
 }
 
+#[test]
+fn a_list_that_cannot_be_written_holds_back_only_its_own_ports() {
+    let [mut desired, other] =
+        ["any 1", "any 2"].map(|rule| state(&[&format!("deny_from = \"{rule}\"")]).tables().expect("tables"));
+    desired.ports.insert(Ifindex(11), other.ports[&PORT].clone());
+    desired.rules.extend(other.rules);
+    let (mut fake, mut installed) = (Fake::new(), Tables::default());
+    let ops = plan::diff(&desired, &installed);
+    fake.fail_after(ops.iter().position(|op| matches!(op, plan::Op::SetRules(..))).expect("a list"));
+    fake.reconcile(&desired, &mut installed).expect_err("a step fails");
+    let lists: Vec<_> = fake.tables.ports.values().filter_map(|port| port.policy.ingress).collect();
+    assert!(matches!(lists[..], [list] if fake.tables.rules.contains_key(&list)), "{lists:?}");
+}
+
 fn with_app(value: u8) -> Selector {
     let labels = vec![Requirement::In("app".into(), [value.to_string().into()].into())];
     Selector::Pods(PodSelector { labels, ..PodSelector::default() })
