@@ -1,8 +1,8 @@
 //! The node agent: follows the cluster engine, keeps the kernel at the desired state, and serves the API.
 //!
-//! The agent consists of parts that own their state: `underlay`, `endpoints`, `encryption`, `firewall`, `multicast`,
-//! `direct`, `dns`, `flows`, `host_routes`, `recovery`, `reconciler` and `health`. A part gets what it needs as arguments and never sees `Agent`,
-//! which `wiring` defines. The event loop here and the API handlers in `control` share the `Agent` behind one lock.
+//! Each of the host's resources has a manager that owns its state, such as `underlay`, `endpoints` or `firewall`. A manager gets
+//! what it needs as arguments, and changes the kernel through `edge`. `wiring` connects the managers. The event loop here and the
+//! API handlers in `control` share the `Agent` behind one lock.
 
 mod clock;
 mod configure;
@@ -11,6 +11,7 @@ mod control;
 pub mod decoders;
 mod direct;
 mod dns;
+mod edge;
 mod encryption;
 mod endpoints;
 mod firewall;
@@ -26,6 +27,8 @@ mod presence;
 mod reconciler;
 mod recovery;
 mod report;
+#[cfg(test)]
+mod tests;
 mod underlay;
 mod upgrade;
 mod wiring;
@@ -33,21 +36,19 @@ mod wiring;
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use futures_util::FutureExt as _;
 use overlay_api::{access::Admins, monitor::Monitor, server, socket::ApiSocket};
-use overlay_bpf::OpenOptions;
+use overlay_bpf::{Bpf, OpenOptions, TraceReader};
 use overlay_host::{
     firewall::RulesetWatch,
     netlink::watch::{Change, Watch},
 };
 use overlay_model::{config::Config, paths::Paths};
-use overlay_probe::Probes;
-use overlay_util::{heap, throttle::Throttle};
+use overlay_util::{heap, tasks::Tasks};
 use tokio::{
     select,
     signal::unix::{Signal, SignalKind, signal},
     sync::Mutex,
-    time::{Instant, MissedTickBehavior, interval, sleep},
+    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
 };
 
 pub use self::{
@@ -55,17 +56,16 @@ pub use self::{
     upgrade::upgrade,
 };
 use self::{
-    health::{Heartbeat, Notify, Tasks},
-    wiring::Agent,
+    control::Handle,
+    health::{Heartbeat, Notify},
+    wiring::{Agent, Update},
 };
 use crate::engine::{self, Events};
 
 /// How often the kernel is compared with the desired state.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the DNS server is checked.
-const DNS_INTERVAL: Duration = Duration::from_secs(1);
-/// The cost of the zone grows with the number of names, so changes may have to wait for each other.
-const DNS_THROTTLE: Throttle = Throttle { factor: 3, min: Duration::ZERO, max: Duration::from_secs(1) };
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How often a key rotation or a new WireGuard device is polled for its next step.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -104,29 +104,37 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
             return Err(error);
         }
     };
-    if let Some(trace) = agent.reconciler.datapath.trace() {
-        tokio::spawn(trace.run());
+    if let Some(trace) = agent.reconciler.datapath.bpf().and_then(Bpf::trace) {
+        agent.health.tasks.spawn_infallible("traces", &trace, TraceReader::run);
     }
     agent.start(events.next().await).await?;
     let (engine, probes) = (Arc::clone(&agent.engine), agent.underlay.probes().clone());
     let tasks = agent.health.tasks.clone();
-    tasks.spawn("path probes", &(probes.clone(), config.vxlan.port), |(probes, port)| {
-        probes.run(port).map(Ok)
-    });
+    tasks.spawn_infallible("path probes", &(probes, config.vxlan.port), |(probes, port)| probes.run(port));
+    let loaded = Arc::new(tokio::sync::Notify::new());
+    if let Some(bpf) = agent.reconciler.datapath.bpf_mut() {
+        let loaded = Arc::clone(&loaded);
+        bpf.load_in_background(move || loaded.notify_one());
+    }
     let agent = Arc::new(Mutex::new(agent));
     let (done, stopped) = tokio::sync::oneshot::channel::<()>();
     let heartbeat = Heartbeat::new();
-    let handle = control::Handle::new(Arc::clone(&agent), &paths.run_dir, heartbeat.clone());
+    let handle = Handle::new(Arc::clone(&agent), &paths.run_dir, heartbeat.clone());
     spawn_tasks(&tasks, &agent, &handle);
-    tokio::spawn(monitor.serve(handle.clone()));
-    let api = tokio::spawn(server::serve(socket, handle, admins, async move {
+    let monitor = tokio::spawn(monitor.serve(handle.clone()));
+    let mut api = tokio::spawn(server::serve(socket, handle, admins, async move {
         // Dropping `done` ends the wait.
         let _closed = stopped.await;
     }));
     tracing::info!(node = config.node.name, "running");
     let mut notify = Notify::from_env();
     notify.ready();
-    run_loop(&agent, events, watch, &probes, stop, &mut notify, &heartbeat).await;
+    // These two own their sockets, so only a new process can restart them.
+    select! {
+        () = run_loop(&agent, events, watch, &loaded, stop, &mut notify, &heartbeat) => {}
+        ended = &mut api => return ended?.context("the API socket failed").map(|()| ExitCode::FAILURE),
+        Err(error) = monitor => return Err(error).context("the metrics server failed"),
+    }
     notify.stopping();
     agent.lock().await.health.save_history();
     if let Some(membership) = engine.membership() {
@@ -139,28 +147,32 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
 }
 
 /// Starts the tasks that take turns with the event loop.
-fn spawn_tasks(tasks: &Tasks, agent: &Shared, handle: &control::Handle) {
-    tasks.spawn("queued detach requests", handle, |handle| handle.drain_queue().map(Ok));
-    tasks.spawn("requests of peers", handle, |handle| handle.serve_peers().map(Ok));
-    tasks.spawn("ports of labels", handle, |handle| handle.run_label_ports().map(Ok));
-    tasks.spawn("host endpoints", handle, |handle| handle.run_host_endpoints().map(Ok));
-    tasks.spawn("DNS", agent, |agent| sync_dns(agent).map(Ok));
+fn spawn_tasks(tasks: &Tasks, agent: &Shared, handle: &Handle) {
+    tasks.spawn_infallible("queued detach requests", handle, Handle::drain_queue);
+    tasks.spawn_infallible("requests of peers", handle, Handle::serve_peers);
+    tasks.spawn_infallible("ports of labels", handle, Handle::run_label_ports);
+    tasks.spawn_infallible("host endpoints", handle, Handle::run_host_endpoints);
+
     tasks.spawn("multicast", agent, snoop_multicast);
     tasks.spawn("flows", agent, read_flows);
-    tasks.spawn("firewall drops", agent, |agent| read_firewall_drops(agent).map(Ok));
-    tasks.spawn("direct and translated paths", agent, |agent| renew_paths(agent).map(Ok));
+    tasks.spawn_infallible("firewall drops", agent, read_firewall_drops);
+    tasks.spawn_infallible("direct and translated paths", agent, renew_paths);
 }
 
 async fn snoop_multicast(agent: Shared) -> anyhow::Result<()> {
     let agent = &*agent;
-    let reader = agent.lock().await.reconciler.datapath.snoop_reader()?;
-    Ok(multicast::run(reader, |input| async move { agent.lock().await.handle_multicast(&input) }).await?)
+    let Some(reader) = agent.lock().await.reconciler.datapath.bpf().map(Bpf::snoop_reader) else {
+        return Ok(());
+    };
+    Ok(multicast::run(reader?, |input| async move { agent.lock().await.handle_multicast(&input) }).await?)
 }
 
 async fn read_flows(agent: Shared) -> anyhow::Result<()> {
     let agent = &*agent;
-    let reader = agent.lock().await.reconciler.datapath.event_reader()?;
-    Ok(flows::run(reader, |events| async move { agent.lock().await.add_events(&events) }).await?)
+    let Some(reader) = agent.lock().await.reconciler.datapath.bpf().map(Bpf::event_reader) else {
+        return Ok(());
+    };
+    Ok(flows::run(reader?, |events| async move { agent.lock().await.add_events(&events) }).await?)
 }
 
 async fn read_firewall_drops(agent: Shared) {
@@ -168,24 +180,10 @@ async fn read_firewall_drops(agent: Shared) {
     flows::run_firewall(|packets| async move { agent.lock().await.add_firewall_drops(&packets) }).await;
 }
 
-/// Follows each change with the DNS server's zone, and watches the server while a network has DNS.
-async fn sync_dns(agent: Shared) {
-    let changed = Arc::clone(&agent.lock().await.dns.changed);
-    loop {
-        let start = Instant::now();
-        let is_active = agent.lock().await.sync_dns().await;
-        sleep(DNS_THROTTLE.pause(start.elapsed())).await;
-        select! {
-            () = changed.notified() => {}
-            () = sleep(DNS_INTERVAL), if is_active => {}
-        }
-    }
-}
-
 /// Maintains the direct and the translated paths for as long as the agent runs.
 async fn renew_paths(agent: Shared) {
     loop {
-        let interval = agent.lock().await.renew_paths().await;
+        let Some(interval) = agent.lock().await.renew_paths().await else { return };
         sleep(interval).await;
     }
 }
@@ -206,19 +204,25 @@ async fn run_loop(
     agent: &Shared,
     mut events: Box<dyn Events>,
     mut watch: Watch,
-    probes: &Probes,
+    loaded: &tokio::sync::Notify,
     mut stop: (Signal, Signal),
     notify: &mut Notify,
     heartbeat: &Heartbeat,
 ) {
     let mut audit = interval(AUDIT_INTERVAL);
     audit.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = interval(TICK_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut key_tick = interval(SETTLE_INTERVAL);
+    key_tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let probes = agent.lock().await.underlay.probes().clone();
+    let stale = Arc::clone(&agent.lock().await.schedule.changed);
     let mut ruleset = RulesetWatch::start();
     loop {
         heartbeat.beat();
-        let is_settling = {
+        let (is_settling, due) = {
             let agent = agent.lock().await;
-            agent.encryption.is_settling(&agent.state)
+            (agent.encryption.is_settling(&agent.state), agent.schedule.next_due())
         };
         select! {
             _ = stop.0.recv() => return,
@@ -228,16 +232,19 @@ async fn run_loop(
                 Some(change) => agent.lock().await.host_changed(change).await,
                 None => watch = resubscribe(agent, notify).await,
             },
-            () = probes.changed() => agent.lock().await.probes_changed().await,
-            () = ruleset.changed() => agent.lock().await.ruleset_changed().await,
+            () = probes.changed() => agent.lock().await.update(Update::Probes).await,
+            () = ruleset.changed() => agent.lock().await.update(Update::Ruleset).await,
+            () = loaded.notified() => agent.lock().await.update(Update::Loaded).await,
+            _ = tick.tick() => agent.lock().await.update(Update::Tick).await,
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => agent.lock().await.settle().await,
+            () = stale.notified() => {}
             _ = audit.tick() => {
                 let mut agent = agent.lock().await;
-                agent.health.check_tasks();
                 agent.audit().await;
                 notify.status(&agent.status_line());
                 heap::trim();
             }
-            () = sleep(SETTLE_INTERVAL), if is_settling => agent.lock().await.advance_encryption().await,
+            _ = key_tick.tick(), if is_settling => agent.lock().await.update(Update::KeyTick).await,
             () = notify.due() => notify.alive(),
         }
     }

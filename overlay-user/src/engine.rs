@@ -22,7 +22,7 @@ use overlay_model::{
     problem::Problem,
     tables::event::Event,
 };
-use overlay_util::words::quoted;
+use overlay_util::{tasks::Tasks, words::quoted};
 
 pub(crate) use self::{
     capability::{
@@ -57,8 +57,7 @@ pub(crate) trait Launcher {
     }
 
     /// Joins the cluster.
-    async fn start(&mut self, paths: &Paths, config: &Config, node: LocalNode<'_>)
-    -> anyhow::Result<Started>;
+    async fn start(&mut self, paths: &Paths, config: &Config, node: LocalNode) -> anyhow::Result<Started>;
 
     /// Reads the cluster once without joining it, for `overlay upgrade`.
     async fn snapshot(&self, paths: &Paths, config: &Config) -> anyhow::Result<Event>;
@@ -91,6 +90,11 @@ pub(crate) trait Engine: Send + Sync {
     fn announce_status(&self, _status: &NodeStatus) {}
 
     // Health.
+
+    /// The supervisor of the engine's background tasks. The agent's own join them.
+    fn tasks(&self) -> Tasks {
+        Tasks::default()
+    }
 
     /// The problems that the engine tracks by itself.
     fn problems(&self) -> Vec<Problem> {

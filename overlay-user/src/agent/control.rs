@@ -14,7 +14,7 @@ mod published;
 mod runtime;
 mod traces;
 
-use std::{collections::BTreeMap, future::Future, path::Path, sync::Arc};
+use std::{collections::BTreeMap, future::Future, path::Path, sync::Arc, time::Duration};
 
 use overlay_api::{
     server::{ApiError, ApiResult, Control, Edit, EditOptions, Edited},
@@ -26,12 +26,19 @@ use overlay_api::{
     },
 };
 use overlay_host::netns::NamespaceFds;
-use overlay_model::{cluster::Route, datapath::Datapath as _, names};
-use tokio::sync::Mutex;
+use overlay_model::{cluster::Route, names};
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::{sleep, timeout},
+};
 
 use self::{runtime::Runtimes, traces::Traces};
-use super::{Shared, health::Heartbeat, report};
+use super::{Agent, Shared, Update, health::Heartbeat, report};
 use crate::engine::{Engine, Feature, Rejected, members};
+
+/// How long the response to an edit waits for the programs that this edit needs. The client waits longer.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The API server's handle to the agent.
 #[derive(Clone)]
@@ -54,6 +61,18 @@ impl Handle {
     /// The engine, for calls that must not hold the agent's lock.
     async fn engine(&self) -> Arc<dyn Engine> {
         Arc::clone(&self.agent.lock().await.engine)
+    }
+
+    /// Locks the agent once no table entry waits for programs.
+    async fn lock_when_loaded(&self) -> MutexGuard<'_, Agent> {
+        loop {
+            let agent = self.agent.lock().await;
+            if !agent.reconciler.is_waiting() {
+                return agent;
+            }
+            drop(agent);
+            sleep(LOAD_POLL_INTERVAL).await;
+        }
     }
 
     /// The objects that are stored but not in effect.
@@ -117,8 +136,12 @@ impl Control for Handle {
         } else {
             None
         };
+        let was_waiting = self.agent.lock().await.reconciler.is_waiting();
         store.apply(edit.clone(), options).await?;
         self.apply_changes().await?;
+        if !was_waiting {
+            drop(timeout(LOAD_TIMEOUT, self.lock_when_loaded()).await);
+        }
         let mut edited = self.edited(edit).await?;
         if let (Some(before), Edited::Network(info)) = (before, &mut edited) {
             networks::note_restarts(&self.agent.lock().await.state, &before, info);
@@ -199,7 +222,7 @@ impl Control for Handle {
         let mut agent = self.agent.lock().await;
         agent.health.set_notes(notes.notes);
         if agent.underlay.set_builtin_networks(notes.builtin_networks) {
-            agent.underlay_changed().await;
+            agent.update(Update::Netlink).await;
         }
         Ok(())
     }
@@ -256,7 +279,7 @@ impl Control for Handle {
             return Err(agent.engine.unsupported(Feature::KeyRotation));
         }
         agent.encryption.start_rotation(&mut agent.state)?;
-        agent.underlay_changed().await;
+        agent.update(Update::Netlink).await;
         Ok(agent.encryption.node_keys(&agent.state))
     }
 

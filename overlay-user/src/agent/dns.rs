@@ -9,13 +9,12 @@ use std::{
     io,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use overlay_common::hash::fnv1a;
 use overlay_dns::{Attached, LOG_FILE, Program, ZONE_FILE, Zone};
-use overlay_host::{netlink::Host, tap};
+use overlay_host::tap;
 use overlay_model::{
     config::DnsSection,
     paths::RUN_DIR,
@@ -26,14 +25,11 @@ use overlay_model::{
     },
 };
 use overlay_util::files;
-use tokio::{
-    process::{Child, Command},
-    sync::Notify,
-};
+use tokio::process::{Child, Command};
 
 pub(super) use self::notes::notes;
 use self::redirects::Redirects;
-use super::endpoints::Bindings;
+use super::{edge::HostNetwork, endpoints::Bindings};
 
 /// How long systemd has to start the server's unit, which outlives the agent's. After that, the agent starts the server.
 const UNIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,8 +52,7 @@ pub(super) struct Dns {
     absent_since: Option<Instant>,
     child: Option<Child>,
     pub(super) redirects: Redirects,
-    /// Signalled when the zone may have changed.
-    pub(super) changed: Arc<Notify>,
+    pub(super) device_failure: Option<Problem>,
 }
 
 /// Whether any network has DNS; `None` while the cluster is not known.
@@ -67,17 +62,16 @@ fn is_needed(state: &State) -> Option<bool> {
 
 impl Dns {
     pub(super) fn new(run_dir: PathBuf, config: DnsSection) -> Self {
-        let (program, changed) = (Program::own().ok(), Arc::default());
         Self {
             run_dir,
             config,
-            program,
+            program: Program::own().ok(),
             written: None,
             may_exist: true,
             absent_since: None,
             child: None,
+            device_failure: None,
             redirects: Redirects::default(),
-            changed,
         }
     }
 
@@ -89,7 +83,7 @@ impl Dns {
     pub(super) async fn ensure_device(
         &mut self,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
     ) -> Result<Option<Ifindex>, Problem> {
         let failed = |error: String| {
             Problem::new(
@@ -101,8 +95,9 @@ impl Dns {
         match is_needed(state) {
             Some(true) => {
                 self.may_exist = true;
-                let is_attached = tap::ensure().map_err(|error| failed(error.to_string()))?;
-                self.absent_since = self.absent_since.or(Some(Instant::now())).filter(|_| !is_attached);
+                let is_attached = host.ensure_tap().map_err(|error| failed(error.to_string()))?;
+                self.absent_since =
+                    if is_attached { None } else { self.absent_since.or(Some(Instant::now())) };
                 host.set_up_tap().await.map_err(|error| failed(error.to_string()))
             }
             Some(false) if self.may_exist => {

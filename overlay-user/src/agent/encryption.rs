@@ -8,7 +8,6 @@ mod sessions;
 use std::{collections::BTreeMap, time::Instant};
 
 use overlay_host::netlink::{
-    Host,
     socket::RtnlError,
     wireguard::{self, DEVICES, DeviceConfig, WireguardError},
 };
@@ -16,14 +15,14 @@ use overlay_model::{
     cluster::{Node, Vteps},
     config::EncryptionSection,
     problem::{Problem, ProblemCode},
-    tables::{Hook, Ifindex, Program, Tables, WireguardDevices, state::State},
+    tables::{Ifindex, Program, Tables, WireguardDevices, state::State},
     wireguard::{NodeKey, PrivateKeys, PublicKey, Round},
 };
 use overlay_probe::Probes;
 use overlay_util::words::list;
 
 use self::{absent::AbsentPeers, nat::Observed, sessions::Sessions};
-use super::{clock::unix_time, health::Health};
+use super::{clock::unix_time, edge::HostNetwork, health::Health};
 
 /// Manages the WireGuard devices. There are two during a key rotation, one for each round of keys.
 pub(super) struct Encryption {
@@ -91,7 +90,7 @@ impl Encryption {
         vteps: Vteps,
         state: &State,
         installed: &Tables,
-        host: &Host,
+        host: &dyn HostNetwork,
         health: &mut Health,
     ) -> WireguardDevices {
         let were_ready = std::mem::replace(&mut self.devices_ready, true);
@@ -138,13 +137,12 @@ impl Encryption {
         handshakes: &mut BTreeMap<PublicKey, u64>,
         state: &State,
         installed: &Tables,
-        host: &Host,
+        host: &dyn HostNetwork,
     ) -> Result<Option<Ifindex>, WireguardError> {
         let Some(key) = self.keys.for_round(round) else { return Ok(None) };
-        let device = host.ensure_wireguard(round.side()).await?;
-        let hook = Hook { program: Program::FromWireguard, ifindex: device.ifindex };
         // A device gets no peers until the program that checks its packets is attached.
-        let is_attached = installed.hooks.contains(&hook);
+        let hooks = installed.hooks.iter().filter(|hook| hook.program == Program::FromWireguard);
+        let guarded: Vec<_> = hooks.map(|hook| hook.ifindex).collect();
         let (mut peers, now) = (state.peers(vteps, round), unix_time());
         for (key, observed) in &self.across_nat {
             if let Some(peer) = peers.get_mut(key) {
@@ -154,9 +152,10 @@ impl Encryption {
         if round == state.active_round() {
             self.absent.add_to(&mut peers, vteps, state);
         }
-        let desired = DeviceConfig { port: self.port(round), key, peers: is_attached.then_some(&peers) };
-        handshakes.extend(host.set_wireguard(device, &desired).await?);
-        self.devices_ready &= is_attached;
+        let desired = DeviceConfig { port: self.port(round), key, peers: Some(&peers) };
+        let device = host.wireguard(round.side(), desired, &guarded).await?;
+        handshakes.extend(device.handshakes);
+        self.devices_ready &= guarded.contains(&device.ifindex);
         Ok(Some(device.ifindex))
     }
 
@@ -214,7 +213,7 @@ impl Encryption {
     }
 }
 
-async fn remove_devices_except(rounds: &[Round], host: &Host) -> Result<(), RtnlError> {
+async fn remove_devices_except(rounds: &[Round], host: &dyn HostNetwork) -> Result<(), RtnlError> {
     for side in (0..DEVICES.len()).filter(|side| rounds.iter().all(|round| round.side() != *side)) {
         host.remove_wireguard(side).await?;
     }

@@ -15,7 +15,6 @@ use std::{
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::netlink::{
-    Host,
     links::Link,
     socket::RtnlError,
     veth::{self, Pair, VethError},
@@ -33,12 +32,11 @@ use overlay_model::{
 
 use self::moved::FormerMacs;
 pub(super) use self::{
-    attach::create_pair,
     bindings::{Binding, Bindings},
     moved::announce_moves,
     select::{choose_declared, find_declared},
 };
-use super::{health::Health, reconciler::Reconciler};
+use super::{edge::HostNetwork, health::Health, reconciler::Reconciler};
 
 /// Manages the local endpoints.
 pub(super) struct Endpoints {
@@ -49,6 +47,8 @@ pub(super) struct Endpoints {
     mtus: BTreeMap<EndpointId, u16>,
     /// The device type for new containers.
     pair: Pair,
+    /// The devices of removed endpoints that could not be deleted.
+    leftovers: BTreeMap<String, Ifindex>,
     former_macs: FormerMacs,
 }
 
@@ -59,6 +59,7 @@ impl Endpoints {
             bindings: Bindings::open(state_dir),
             attaching: BTreeSet::new(),
             mtus: BTreeMap::new(),
+            leftovers: BTreeMap::new(),
             pair,
             former_macs: FormerMacs::default(),
         }
@@ -91,7 +92,11 @@ impl Endpoints {
     }
 
     /// Adopts the endpoints of the previous agent. Must run before the first sync, which would remove their ports.
-    pub(super) async fn restore(&mut self, state: &mut State, host: &Host) -> Result<(), RtnlError> {
+    pub(super) async fn restore(
+        &mut self,
+        state: &mut State,
+        host: &dyn HostNetwork,
+    ) -> Result<(), RtnlError> {
         let links = host.links().await?;
         let link_named = |name: &str| links.values().find(|link| link.name == name);
         let with_link = |(id, binding): (&EndpointId, &Binding)| {
@@ -136,28 +141,44 @@ impl Endpoints {
         &mut self,
         id: &EndpointId,
         state: &mut State,
-        reconciler: &mut Reconciler<impl Datapath>,
+        reconciler: &mut Reconciler<impl Datapath + ?Sized>,
     ) {
         let _retried_by_audit = reconciler.apply(state, Event::PortDown { id: id.clone() });
         self.mtus.remove(id);
         self.bindings.remove(id);
     }
 
-    /// Removes an endpoint's binding, port and device. On an error the device remains, without a port.
+    /// Removes an endpoint's binding, port and device. On an error the device has no port, and becomes a leftover.
     pub(super) async fn remove(
         &mut self,
         id: &EndpointId,
         ifindex: Ifindex,
         state: &mut State,
-        reconciler: &mut Reconciler<impl Datapath>,
-        host: &Host,
+        reconciler: &mut Reconciler<impl Datapath + ?Sized>,
+        host: &dyn HostNetwork,
     ) -> Result<(), VethError> {
         let closed = reconciler.close_port(state, id);
         self.mtus.remove(id);
         self.bindings.remove(id);
         let deleted = host.delete_veth(ifindex).await;
         reconciler.detach(closed);
+        if deleted.is_err() {
+            self.leftovers.insert(veth::host_ifname(id), ifindex);
+        }
         deleted
+    }
+
+    pub(super) fn has_leftovers(&self) -> bool {
+        !self.leftovers.is_empty()
+    }
+
+    /// Tries again to delete them. The next agent would take one for an attached container.
+    pub(super) async fn delete_leftovers(&mut self, host: &dyn HostNetwork) {
+        for (name, ifindex) in std::mem::take(&mut self.leftovers) {
+            if host.device_index(&name) == Some(ifindex) && host.delete_veth(ifindex).await.is_err() {
+                self.leftovers.insert(name, ifindex);
+            }
+        }
     }
 }
 
@@ -198,11 +219,20 @@ mod tests {
     fn an_endpoint_has_a_port_and_a_saved_binding_until_it_is_forgotten() {
         let dir = tempfile::tempdir().expect("a directory");
         let (id, mut state) = (fixture::endpoint(), fixture::state());
-        let mut reconciler = Reconciler::new(Fake::new()).expect("reads");
+        let mut reconciler = Reconciler::new(Box::new(Fake::new())).expect("reads");
         reconciler.sync(&state.tables().expect("known")).expect("installed");
         let mut endpoints = Endpoints::open(dir.path(), Pair::Veth);
         let spec = endpoints.begin_attach(&id, &request(), &state, &fixture::health()).expect("free");
-        endpoints.install(&id, &request(), spec, Ifindex(7), &mut state, &mut reconciler).expect("installed");
+        endpoints
+            .install(
+                &id,
+                &request(),
+                spec,
+                veth::Created { host_ifindex: Ifindex(7), container_ifindex: Ifindex(2) },
+                &mut state,
+                &mut reconciler,
+            )
+            .expect("installed");
         assert!(reconciler.datapath.tables.ports.contains_key(&Ifindex(7)));
         assert!(Bindings::open(dir.path()).get(&id).is_some());
         endpoints.forget(&id, &mut state, &mut reconciler);

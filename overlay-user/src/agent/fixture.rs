@@ -42,7 +42,18 @@ pub(super) fn state() -> State {
 pub(super) fn state_with(more: &str) -> State {
     let mut state = State::new("h1".to_owned(), 4789);
     state.apply(Event::Cluster(Cluster::parse(&format!("{CLUSTER}{more}")).expect("valid")));
-    state.apply(Event::Underlay(Underlay {
+    state.apply(Event::Underlay(underlay()));
+    state
+}
+
+/// No problems, and a history that cannot be saved.
+pub(super) fn health() -> Health {
+    Health::open(Path::new("/dev/null"))
+}
+
+/// The underlay of node `h1`.
+pub(super) fn underlay() -> Underlay {
+    Underlay {
         ifindex: Ifindex(2),
         mac: overlay_common::MacAddr::new([2, 0, 0, 0, 0, 1]),
         vteps: std::net::IpAddr::from([10, 88, 0, 1]).into(),
@@ -59,11 +70,5 @@ pub(super) fn state_with(more: &str) -> State {
         shared: false,
         foreign_vnis: [].into(),
         wireguard: WireguardDevices::default(),
-    }));
-    state
-}
-
-/// No problems, and a history that cannot be saved.
-pub(super) fn health() -> Health {
-    Health::open(Path::new("/dev/null"))
+    }
 }

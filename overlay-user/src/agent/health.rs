@@ -5,7 +5,6 @@ mod heartbeat;
 mod history;
 mod managers;
 mod notify;
-mod tasks;
 
 use std::{path::Path, time::Instant};
 
@@ -16,13 +15,13 @@ use overlay_model::{
     problem::{Problem, ProblemCode},
     tables::event::Event,
 };
+use overlay_util::tasks::Tasks;
 
 use self::{connections::ConnectionLimits, history::History};
 pub(super) use self::{
     heartbeat::Heartbeat,
     managers::{conflict_problem, is_managed},
     notify::Notify,
-    tasks::Tasks,
 };
 use super::clock::unix_time;
 
@@ -102,10 +101,6 @@ impl Health {
                 format!("{}; endpoint {client} has the most, and is refused first", problem.message);
         }
         self.update(ProblemCode::TableFull, problem);
-    }
-
-    pub(super) fn check_tasks(&mut self) {
-        self.set(ProblemCode::TaskFailed, self.tasks.failures());
     }
 
     /// Replaces the notes and logs the new ones.

@@ -4,7 +4,6 @@
 
 use std::{
     collections::BTreeSet,
-    mem,
     ops::ControlFlow,
     time::{Duration, Instant},
 };
@@ -12,7 +11,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_bpf::ConnectionTable;
 use overlay_common::header::protocol;
-use overlay_host::netlink::{Host, device_index, foreign_routes::foreign_routes, host_routes::HostRoute};
+use overlay_host::netlink::host_routes::HostRoute;
 use overlay_model::{
     cluster::{Cluster, Network, PodCidrs},
     datapath::connections::State as ConnectionState,
@@ -21,7 +20,13 @@ use overlay_model::{
 };
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::{endpoints::Bindings, health::Health, reconciler::Findings, underlay::tunnelled};
+use super::{
+    edge::HostNetwork,
+    endpoints::Bindings,
+    health::Health,
+    reconciler::{Conflict, Findings},
+    underlay::tunnelled,
+};
 
 /// The least time between two scans of the connection table.
 const SCAN_INTERVAL: Duration = Duration::from_mins(1);
@@ -48,12 +53,11 @@ impl HostRoutes {
         self.installed.is_some()
     }
 
-    /// Updates the routes to the aliases for the next sync. Returns whether they changed.
-    pub(super) fn update_aliases(&mut self, state: &State) -> bool {
-        let Some(underlay) = state.underlay() else { return false };
+    /// Updates the routes to the aliases for the next sync.
+    pub(super) fn update_aliases(&mut self, state: &State) {
+        let Some(underlay) = state.underlay() else { return };
         let aliases = state.nat_peers(underlay.vteps).filter_map(|node| tunnelled(underlay, state, node));
-        let routes = aliases.map(|alias| HostRoute::on_link(alias.into(), underlay.ifindex)).collect();
-        mem::replace(&mut self.aliases, routes) != self.aliases
+        self.aliases = aliases.map(|alias| HostRoute::on_link(alias.into(), underlay.ifindex)).collect();
     }
 
     /// Installs the routes of the networks with `endpoint_routes` if they changed.
@@ -61,13 +65,17 @@ impl HostRoutes {
         &mut self,
         state: &State,
         bindings: &Bindings,
-        host: &Host,
+        host: &dyn HostNetwork,
         health: &mut Health,
     ) {
         let Some(cluster) = state.cluster() else { return };
         let networks = cluster.networks.values().filter(|network| network.endpoint_routes);
+        // A host that has never needed a route does not list them.
+        if self.installed.is_none() && self.aliases.is_empty() && networks.clone().next().is_none() {
+            return health.clear(ProblemCode::HostRoute);
+        }
         let routes = networks.filter_map(|network| {
-            let device = interface(&network.name, bindings)?;
+            let device = interface(&network.name, bindings, host)?;
             Some(
                 destinations(network, cluster, state)
                     .into_iter()
@@ -75,9 +83,7 @@ impl HostRoutes {
             )
         });
         let desired: BTreeSet<HostRoute> = routes.flatten().chain(self.aliases.iter().copied()).collect();
-        if self.installed.as_ref().map_or(!desired.is_empty(), |installed| *installed != desired) {
-            self.install(desired, host, health).await;
-        }
+        health.set(ProblemCode::HostRoute, self.replace(&desired, host).await.err());
     }
 
     /// Installs the routes of the pod network if they changed.
@@ -86,14 +92,14 @@ impl HostRoutes {
         network: &str,
         state: &State,
         bindings: &Bindings,
-        host: &Host,
+        host: &dyn HostNetwork,
         health: &mut Health,
     ) {
-        let Some(device) = interface(network, bindings) else { return };
+        let Some(device) = interface(network, bindings, host) else { return };
         let Some(cluster) = state.cluster() else { return };
         let Some(cidrs) = cluster.pod_cidrs.get(network) else { return };
         let mut desired =
-            desired(cluster, cidrs, self.contested.get_or_insert_with(|| contested(cidrs)), device);
+            desired(cluster, cidrs, self.contested.get_or_insert_with(|| contested(cidrs, host)), device);
         if self.installed.is_none() {
             self.installed = host.host_routes().await.ok();
         }
@@ -110,15 +116,7 @@ impl HostRoutes {
         self.retired = retired.iter().map(|route| route.to).collect();
         desired.extend(retired);
         desired.extend(&self.aliases);
-        if self.installed.as_ref() != Some(&desired) {
-            self.install(desired, host, health).await;
-        }
-    }
-
-    async fn install(&mut self, desired: BTreeSet<HostRoute>, host: &Host, health: &mut Health) {
         health.set(ProblemCode::HostRoute, self.replace(&desired, host).await.err());
-        // The audit retries what failed.
-        self.installed = Some(desired);
     }
 
     /// Starts to look for retired routes without connections, if that is due. A later `sync` deletes them.
@@ -140,42 +138,49 @@ impl HostRoutes {
     }
 
     /// Reads the routes back from the kernel, so that the next `sync` repairs them.
-    pub(super) async fn audit(&mut self, host: &Host, findings: &mut Findings, health: &Health) {
+    pub(super) async fn audit(&mut self, host: &dyn HostNetwork, findings: &mut Findings, health: &Health) {
         self.contested = None;
         let Some(expected) = self.installed.take() else { return };
         self.installed = host.host_routes().await.ok();
         if health.problem(ProblemCode::HostRoute).is_none()
             && let Some(lost) = self.installed.as_ref().and_then(|found| expected.difference(found).next())
         {
-            findings.repaired("route", format!("{}: deleted", lost.to));
+            findings.repaired_device("route", Conflict::new(&lost.to.to_string(), "deleted"));
         }
     }
 
     /// Adds routes before it deletes others, so that no address is ever without one. Returns the first error.
-    async fn replace(&mut self, desired: &BTreeSet<HostRoute>, host: &Host) -> Result<(), String> {
-        let current = match self.installed.take() {
+    async fn replace(&mut self, desired: &BTreeSet<HostRoute>, host: &dyn HostNetwork) -> Result<(), String> {
+        let mut installed = match self.installed.take() {
             Some(known) => known,
             None => host.host_routes().await.map_err(|error| format!("cannot list the routes: {error}"))?,
         };
         let mut result = Ok(());
-        for route in desired.difference(&current) {
-            let added = host.add_route(*route).await;
-            result = result
-                .and(added.map_err(|error| format!("cannot add this host's route to {}: {error}", route.to)));
+        for route in desired - &installed {
+            match host.add_route(route).await {
+                Ok(()) => _ = installed.insert(route),
+                Err(error) => {
+                    result = result.and(Err(format!("cannot add this host's route to {}: {error}", route.to)))
+                }
+            }
         }
-        for route in current.difference(desired) {
-            let deleted = host.delete_route(*route).await;
-            result = result
-                .and(deleted.map_err(|error| format!("cannot delete the route to {}: {error}", route.to)));
+        for route in &installed - desired {
+            match host.delete_route(route).await {
+                Ok(()) => _ = installed.remove(&route),
+                Err(error) => {
+                    result = result.and(Err(format!("cannot delete the route to {}: {error}", route.to)))
+                }
+            }
         }
+        self.installed = Some(installed);
         result
     }
 }
 
 /// The host's interface in a network.
-pub(super) fn interface(network: &str, bindings: &Bindings) -> Option<Ifindex> {
+pub(super) fn interface(network: &str, bindings: &Bindings, host: &dyn HostNetwork) -> Option<Ifindex> {
     let (_, binding) = bindings.of_host().find(|(id, _)| id.network() == network)?;
-    device_index(&binding.ifname)
+    host.device_index(&binding.ifname)
 }
 
 /// What the host must reach in a network with `endpoint_routes`.
@@ -195,10 +200,10 @@ fn destinations(network: &Network, cluster: &Cluster, state: &State) -> Vec<IpNe
     containers.chain(vips.copied().map(IpNet::from)).collect()
 }
 
-fn contested(cidrs: &PodCidrs) -> BTreeSet<IpNet> {
+fn contested(cidrs: &PodCidrs, host: &dyn HostNetwork) -> BTreeSet<IpNet> {
     let remote: BTreeSet<IpNet> =
         cidrs.others().map(|(subnet, ..)| subnet).chain(cidrs.unmigrated.clone()).collect();
-    let routes = foreign_routes().inspect_err(|error| tracing::warn!(%error, "cannot list the routes"));
+    let routes = host.foreign_routes().inspect_err(|error| tracing::warn!(%error, "cannot list the routes"));
     routes.into_iter().flatten().map(|route| route.to).filter(|to| remote.contains(to)).collect()
 }
 

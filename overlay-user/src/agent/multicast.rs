@@ -111,7 +111,7 @@ impl Multicast {
         &mut self,
         input: &Input,
         state: &mut State,
-        reconciler: &mut Reconciler<impl Datapath>,
+        reconciler: &mut Reconciler<impl Datapath + ?Sized>,
         health: &mut Health,
     ) -> Duration {
         let now = Instant::now();
@@ -180,7 +180,7 @@ impl Multicast {
 }
 
 /// Sends queries and reports. A VTEP that is not in the tables yet is skipped, and gets a later repetition.
-fn send(outgoing: Vec<Outgoing>, reconciler: &mut Reconciler<impl Datapath>) {
+fn send(outgoing: Vec<Outgoing>, reconciler: &mut Reconciler<impl Datapath + ?Sized>) {
     let (mut local, mut remote) = (Vec::new(), Vec::new());
     for sent in outgoing {
         match sent.to {
@@ -228,7 +228,7 @@ mod tests {
         multicast.restore(&mut state, installed.listeners.keys().copied());
         assert!(state.tables().expect("known").listeners.contains_key(&entry));
         state.apply(Event::PortDown { id });
-        let mut reconciler = Reconciler::new(Fake::new()).expect("reads");
+        let mut reconciler = Reconciler::new(Box::new(Fake::new())).expect("reads");
         multicast.handle(&Input::Tick, &mut state, &mut reconciler, &mut fixture::health());
         assert_eq!(multicast.machine.listeners().count(), 0);
     }

@@ -23,27 +23,36 @@ const LARGE_TABLES: usize = 20_000;
 const FULL_AUDIT_INTERVAL: Duration = Duration::from_secs(55);
 
 /// A datapath and a cache of what is installed in it.
-pub(super) struct Reconciler<D> {
-    pub(super) datapath: D,
+pub(super) struct Reconciler<D: ?Sized> {
+    pub(super) datapath: Box<D>,
     installed: Tables,
     pub(super) findings: Findings,
     /// When all tables were last read.
     read_at: Instant,
     error: Option<String>,
+    /// Whether steps wait for programs that are being loaded.
+    is_waiting: bool,
 }
 
-impl<D: Datapath> Reconciler<D> {
+impl<D: Datapath + ?Sized> Reconciler<D> {
     /// Reads what is installed.
-    pub(super) fn new(mut datapath: D) -> Result<Self, DatapathError> {
+    pub(super) fn new(mut datapath: Box<D>) -> Result<Self, DatapathError> {
         let installed = datapath.read()?;
-        Ok(Self { datapath, installed, findings: Findings::default(), read_at: Instant::now(), error: None })
+        Ok(Self {
+            datapath,
+            installed,
+            findings: Findings::default(),
+            read_at: Instant::now(),
+            error: None,
+            is_waiting: false,
+        })
     }
 
     /// Updates the datapath to the desired tables. After a failed step it still tries the rest, and returns
     /// the first error. The next sync or audit retries.
     pub(super) fn sync(&mut self, desired: &Tables) -> Result<(), DatapathError> {
         let result = self.datapath.reconcile(desired, &mut self.installed).map(drop);
-        self.set_error(result.as_ref().err().map(ToString::to_string));
+        self.record(&result);
         result
     }
 
@@ -53,14 +62,20 @@ impl<D: Datapath> Reconciler<D> {
         let installed = self.installed.restricted_to(&[before, after]);
         let ops = plan::diff(after, &installed);
         let result = self.datapath.apply_all(&ops, &mut self.installed);
-        if let Err(error) = &result {
-            self.set_error(Some(error.to_string()));
+        // This step may depend on one that waits. The full sync after the load repeats both.
+        if result.is_err() && !self.is_waiting {
+            self.record(&result);
         }
         result
     }
 
     /// Stores the result of a sync, and logs a new error.
-    fn set_error(&mut self, error: Option<String>) {
+    fn record(&mut self, result: &Result<(), DatapathError>) {
+        self.is_waiting = matches!(result, Err(DatapathError::Loading));
+        if self.is_waiting {
+            return;
+        }
+        let error = result.as_ref().err().map(ToString::to_string);
         if let Some(text) = &error
             && self.error != error
         {
@@ -72,6 +87,14 @@ impl<D: Datapath> Reconciler<D> {
     /// Reads the datapath back and repairs it. Large tables are read and recomputed only once per
     /// `FULL_AUDIT_INTERVAL`.
     pub(super) fn audit(&mut self, desired: impl FnOnce() -> Option<Tables>) -> Result<(), DatapathError> {
+        let result = self.repair(desired);
+        if result.is_err() {
+            self.record(&result);
+        }
+        result
+    }
+
+    fn repair(&mut self, desired: impl FnOnce() -> Option<Tables>) -> Result<(), DatapathError> {
         let Tables { fdb, neigh, vips, peers, .. } = &mut self.installed;
         let large = fdb.len() + neigh.len() + peers.len() + vips.values().map(Vip::size).sum::<usize>()
             > LARGE_TABLES;
@@ -91,15 +114,13 @@ impl<D: Datapath> Reconciler<D> {
         let steps = plan::diff(&self.installed, &found);
         self.findings.altered(&steps, &found);
         // The installed tables were the desired ones, unless a step has failed.
-        let knows_repair = unread.is_some() && self.error.is_none();
+        let knows_repair = unread.is_some() && self.is_current();
         if let Some(unread) = unread {
             (found.fdb, found.neigh, found.vips, found.peers) = unread;
         }
         self.installed = found;
         if knows_repair {
-            let result = self.datapath.apply_all(&steps, &mut self.installed);
-            self.set_error(result.as_ref().err().map(ToString::to_string));
-            result?;
+            self.datapath.apply_all(&steps, &mut self.installed)?;
         } else {
             let Some(desired) = desired() else { return Ok(()) };
             self.sync(&desired)?;
@@ -113,6 +134,15 @@ impl<D: Datapath> Reconciler<D> {
     /// The cached installed tables.
     pub(super) fn installed(&self) -> &Tables {
         &self.installed
+    }
+
+    /// Whether no step has failed or waits.
+    pub(super) const fn is_current(&self) -> bool {
+        self.error.is_none() && !self.is_waiting
+    }
+
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.is_waiting
     }
 
     /// The error of the last sync.
@@ -143,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_next_sync_retries_a_failed_step() {
-        let mut reconciler = Reconciler::new(Fake::new()).expect("reads");
+        let mut reconciler = Reconciler::new(Box::new(Fake::new())).expect("reads");
         reconciler.datapath.fail_after(1);
         reconciler.sync(&desired()).expect_err("one step failed");
         assert!(reconciler.error().is_some());
@@ -157,7 +187,7 @@ mod tests {
         let hooks = [Program::FromUnderlay, Program::XdpUnderlay]
             .map(|program| Hook { program, ifindex: Ifindex(2) });
         let desired = Tables { hooks: hooks.into(), ..Tables::default() };
-        let mut reconciler = Reconciler::new(Fake::new()).expect("reads");
+        let mut reconciler = Reconciler::new(Box::new(Fake::new())).expect("reads");
         reconciler.datapath.fail_after(1);
         reconciler.sync(&desired).expect_err("one is refused");
         assert_eq!(hooks.map(|hook| reconciler.installed().hooks.contains(&hook)), [true, false]);
@@ -167,7 +197,7 @@ mod tests {
 
     #[test]
     fn changes_by_other_processes_are_repaired_and_counted() {
-        let mut reconciler = Reconciler::new(Fake::new()).expect("reads");
+        let mut reconciler = Reconciler::new(Box::new(Fake::new())).expect("reads");
         reconciler.sync(&desired()).expect("installed");
         reconciler.audit(|| Some(desired())).expect("audited");
         assert_eq!(counts(&reconciler), (1, 0));

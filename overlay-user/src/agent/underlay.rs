@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use overlay_api::types::BuiltinNetwork;
-use overlay_host::netlink::{Host, UnderlayError, UnderlaySelect, anchor::check_port, device_name};
+use overlay_host::netlink::{UnderlayError, UnderlaySelect, anchor::check_port, device_name};
 use overlay_model::{
     cluster::Vteps,
     config::{self, Config, PublicAddress, UnderlayMode, VxlanSection},
@@ -29,7 +29,7 @@ pub(super) use self::{
     saved::{last_vtep, wait_for_underlay},
 };
 use self::{nat::NatPaths, saved::Saved, silence::Silence, vtep::VtepTracker};
-use super::reconciler::Findings;
+use super::{edge::HostNetwork, reconciler::Findings};
 use crate::engine::Engine;
 
 /// Tracks the underlay.
@@ -61,7 +61,11 @@ pub(super) struct UnderlayManager {
 
 impl UnderlayManager {
     /// Finds the underlay device and checks that it supports the configured mode.
-    pub(super) async fn open(state_dir: &Path, config: &Config, host: &Host) -> anyhow::Result<Self> {
+    pub(super) async fn open(
+        state_dir: &Path,
+        config: &Config,
+        host: &dyn HostNetwork,
+    ) -> anyhow::Result<Self> {
         let select = match (&config.node.underlay, config.node.vteps) {
             (Some(name), _) => UnderlaySelect::Device(name.clone()),
             (None, Some(vteps)) => UnderlaySelect::Addresses(vteps),
@@ -129,7 +133,11 @@ impl UnderlayManager {
     }
 
     /// Reads the device, its addresses and MTU, and the next hops to the other nodes.
-    pub(super) async fn read(&mut self, state: &State, host: &mut Host) -> Result<Underlay, UnderlayError> {
+    pub(super) async fn read(
+        &mut self,
+        state: &State,
+        host: &mut dyn HostNetwork,
+    ) -> Result<Underlay, UnderlayError> {
         let mut declared = state.own_node().map(|node| node.vteps);
         let mut chosen = None;
         if let Some(tracker) = &mut self.tracker {
@@ -137,8 +145,8 @@ impl UnderlayManager {
             declared = declared.filter(|declared| declared.contains(vtep)).or_else(|| Some(vtep.into()));
             (self.select, chosen) = (tracker.select(), Some(vtep));
         }
-        let remote = |own| state.destination_vteps(own);
-        let mut underlay = host.underlay(&self.select, declared, self.vxlan.port, remote).await?;
+
+        let mut underlay = host.underlay(&self.select, declared, self.vxlan.port, state).await?;
         // The address may have gone between the two reads.
         if let Some(vtep) = chosen.filter(|vtep| !underlay.vteps.contains(*vtep)) {
             return Err(UnderlayError::AddressMissing(vtep));
@@ -152,7 +160,7 @@ impl UnderlayManager {
         &mut self,
         underlay: &mut Underlay,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         engine: &dyn Engine,
     ) {
         underlay.foreign_vnis.extend(self.builtin_vnis());
@@ -177,7 +185,7 @@ impl UnderlayManager {
 }
 
 /// Restores the managed neighbour entries that another process deleted or changed.
-pub(super) async fn audit_neighbours(host: &mut Host, findings: &mut Findings) {
+pub(super) async fn audit_neighbours(host: &mut dyn HostNetwork, findings: &mut Findings) {
     if let Err(error) = host.restore_neighbours().await {
         tracing::warn!(%error, "cannot list the neighbours");
     }
@@ -185,7 +193,7 @@ pub(super) async fn audit_neighbours(host: &mut Host, findings: &mut Findings) {
 }
 
 /// Counts the restored neighbour entries as repairs.
-pub(super) fn record_lost_neighbours(host: &mut Host, findings: &mut Findings) {
+pub(super) fn record_lost_neighbours(host: &mut dyn HostNetwork, findings: &mut Findings) {
     for (ifindex, ip) in host.take_lost_neighbours() {
         let device = device_name(ifindex).unwrap_or_else(|| format!("device #{ifindex}"));
         findings.repaired("neighbour", format!("{ip} at {device}: deleted or altered"));

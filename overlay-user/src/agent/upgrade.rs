@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use overlay_bpf::OpenOptions;
+use overlay_bpf::{Bpf, OpenOptions};
 use overlay_model::{
     config::Config,
-    datapath::{Datapath as _, DatapathError, ProgramInfo},
+    datapath::{DatapathError, ProgramInfo},
     paths::Paths,
     tables::event::Event,
 };
@@ -31,7 +31,12 @@ pub fn upgrade(paths: &Paths, downgrade: bool) -> anyhow::Result<ExitCode> {
         let before = agent.reconciler.datapath.programs()?;
         let cluster = launcher.snapshot(paths, &config).await?;
         if let Err(error) = install(&mut agent, cluster).await {
-            agent.reconciler.datapath.roll_back().context("cannot restore the previous programs")?;
+            agent
+                .reconciler
+                .datapath
+                .bpf_mut()
+                .map_or(Ok(()), Bpf::roll_back)
+                .context("cannot restore the previous programs")?;
             return Err(error.context("nothing was changed"));
         }
         let after = agent.reconciler.datapath.programs()?;

@@ -39,6 +39,7 @@ fn render(status: &Status, colour: bool, now: SystemTime) -> String {
         ("frames", frames(&status.forwarded)),
         ("tracked", status.connections.as_ref().map_or_else(String::new, connections)),
         ("audit", audit(&status.audit, now)),
+        ("changes", changes(status.waiting_ms)),
         ("problems", problems(&status.problems)),
         ("notes", problems(&status.notes)),
         ("version", format!("{}, ABI {}", status.version, status.abi)),
@@ -118,6 +119,10 @@ fn programs(programs: &[Program]) -> String {
     grouped.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+fn changes(waiting_ms: u64) -> String {
+    if waiting_ms == 0 { "all applied".to_owned() } else { format!("the oldest has waited {waiting_ms} ms") }
+}
+
 fn audit(audit: &Audit, now: SystemTime) -> String {
     let Some(last) = audit.last else { return "not run yet".to_owned() };
     // Compute in seconds: a time beyond the range of `SystemTime` would panic.
@@ -187,6 +192,7 @@ mod tests {
                 column: Some(1),
             },
             gossip: None,
+            waiting_ms: 1500,
             connections: Some(ConnectionStatus {
                 established: 9,
                 external: 4,
@@ -214,6 +220,7 @@ programs  from_container (id 7), tcx ingress of ova, ovb
 frames    3 to local
 tracked   9 of 64 connections, 4 of 48 external, 7 refused
 audit     3 runs, 3 repaired (2 fdb, 1 link), last 4 s ago
+changes   the oldest has waited 1500 ms
 problems  source: the file is broken
             fix: repair it
 version   0.1.0, ABI 1

@@ -37,7 +37,7 @@ impl Launcher for FileLauncher {
         Ok(())
     }
 
-    async fn start(&mut self, paths: &Paths, config: &Config, _: LocalNode<'_>) -> anyhow::Result<Started> {
+    async fn start(&mut self, paths: &Paths, config: &Config, _: LocalNode) -> anyhow::Result<Started> {
         let source = self.0.take().unwrap_or_else(|| source(config));
         Ok((Arc::new(FileEngine), Box::new(FileEvents::new(source, paths)?)))
     }

@@ -24,7 +24,7 @@ use overlay_model::{
     tables::event::Event,
     wireguard::{PrivateKeyError, PrivateKeys},
 };
-use overlay_util::files;
+use overlay_util::{files, tasks::Tasks};
 use tokio::sync::Mutex;
 
 pub(crate) use self::configure::load_config;
@@ -61,12 +61,7 @@ impl Launcher for GossipLauncher {
         Ok(())
     }
 
-    async fn start(
-        &mut self,
-        paths: &Paths,
-        config: &Config,
-        node: LocalNode<'_>,
-    ) -> anyhow::Result<Started> {
+    async fn start(&mut self, paths: &Paths, config: &Config, node: LocalNode) -> anyhow::Result<Started> {
         let section = &config.cluster.gossip;
         let ring = self.ring.take();
         // Never fall back to unencrypted gossip because `prepare` was skipped.
@@ -96,7 +91,10 @@ impl Launcher for GossipLauncher {
             has_device: |id| device_index(&host_ifname(id)).is_some(),
         };
         let gossip = Gossip::join(options).await?;
-        tokio::spawn(gossip.clone().traverse_nat(queries.clone()));
+        let input = (gossip.clone(), queries.clone());
+        gossip
+            .tasks()
+            .spawn_infallible("NAT traversal", &input, |(gossip, queries)| gossip.traverse_nat(queries));
         let events = Box::new(GossipSource::new(gossip.clone()));
         Ok((Arc::new(GossipEngine { gossip, queries, port: section.port, serial: Mutex::new(0) }), events))
     }
@@ -140,6 +138,10 @@ impl Engine for GossipEngine {
 
     async fn changes(&self) -> Vec<Event> {
         self.gossip.events_since(&mut *self.serial.lock().await).await
+    }
+
+    fn tasks(&self) -> Tasks {
+        self.gossip.tasks().clone()
     }
 
     fn endpoint_source(&self) -> EndpointSource<'_> {

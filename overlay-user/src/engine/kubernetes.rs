@@ -1,6 +1,6 @@
 //! The `kubernetes` engine: adapts [`overlay_kubernetes`], which watches the API server.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use overlay_api::server::{ApiError, ApiResult};
@@ -13,7 +13,7 @@ use overlay_model::{
     problem::Problem,
     tables::event::Event,
 };
-use overlay_util::words::quoted;
+use overlay_util::{tasks::Tasks, words::quoted};
 
 use super::{
     Capabilities, EndpointSource, Engine, Events, Feature, Launcher, LocalAllocator, LocalNode, NodeStatus,
@@ -35,13 +35,8 @@ impl Launcher for KubernetesLauncher {
         CAPABILITIES
     }
 
-    async fn start(
-        &mut self,
-        paths: &Paths,
-        config: &Config,
-        node: LocalNode<'_>,
-    ) -> anyhow::Result<Started> {
-        let devices: BTreeSet<_> = node.host.links().await?.into_values().map(|link| link.name).collect();
+    async fn start(&mut self, paths: &Paths, config: &Config, node: LocalNode) -> anyhow::Result<Started> {
+        let devices = node.devices;
         // 0.2.0 does not announce that it encrypts, but its device shows it.
         let mut config = config.clone();
         let settings = &mut config.cluster.kubernetes;
@@ -84,6 +79,10 @@ impl Engine for KubernetesEngine {
 
     fn announce_status(&self, status: &NodeStatus) {
         self.0.announce(announcement(status));
+    }
+
+    fn tasks(&self) -> Tasks {
+        self.0.tasks().clone()
     }
 
     fn problems(&self) -> Vec<Problem> {

@@ -1,12 +1,12 @@
 //! The values that the agent and an engine exchange.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
 use overlay_api::types::NodeState;
-use overlay_host::netlink::Host;
 use overlay_model::{
     cluster::{EndpointId, NodePort, Published, Route, Service, ServiceId, Vteps},
     wireguard::NodeKey,
@@ -14,9 +14,10 @@ use overlay_model::{
 use overlay_probe::Probes;
 
 /// What an engine needs from this node to start.
-pub(crate) struct LocalNode<'a> {
+pub(crate) struct LocalNode {
     pub(crate) status: NodeStatus,
-    pub(crate) host: &'a Host,
+    /// The names of the host's network devices.
+    pub(crate) devices: BTreeSet<String>,
     /// The path probes. A remote kernel replies to them even while its agent is down.
     pub(crate) probes: Probes,
 }

@@ -15,11 +15,16 @@ pub(crate) const SWITCHED: &str = "the programs were replaced";
 /// The switch to the base programs waits until the last host connection has timed out.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Whether an agent has switched its programs this many times.
+pub fn has_switched(host: &Host, times: usize) -> bool {
+    host.log().matches(SWITCHED).count() >= times
+}
+
 /// Waits until each agent has switched its programs this many times.
 pub fn wait_switched(hosts: &[Host], times: usize) -> Result<()> {
     hosts.iter().try_for_each(|host| {
         until(&format!("{} switches its programs", host.name), TIMEOUT, || {
-            ensure!(host.log().matches(SWITCHED).count() >= times, "{}", host.log_tail());
+            ensure!(has_switched(host, times), "{}", host.log_tail());
             Ok(())
         })
     })

@@ -145,9 +145,8 @@ fn commands_and_api_calls_to_an_agent_with_gossip() {
     let lab = gossip_lab("csgossip", 2);
     let (host, other) = (&lab.hosts[0], &lab.hosts[1]);
     let [app, db] = ["app", "db1"].map(|name| Netns::new(&format!("ovt-csgossip-{name}")).expect("created"));
-    // An agent does not respond while it loads the programs for its first translated network.
-    let _may_time_out =
-        host.query(&["network", "create", "first", "--subnet=10.9.0.0/24", "--routing=translated"]);
+    host.query(&["network", "create", "first", "--subnet=10.9.0.0/24", "--routing=translated"])
+        .expect("created");
     wait_switched(&lab.hosts, 1).expect("loaded");
     wait_until_healthy(host);
     let create = "network create blue --subnet 10.1.0.0/24 --dns --routing translated";

@@ -66,7 +66,9 @@ fn growths(host: &Host) -> usize {
 fn wait_installed(lab: &Lab, kind: &str, count: u32) {
     for host in &lab.hosts {
         wait_for(&format!("{} has {count} {kind}", host.name), TIMEOUT, || {
-            host.status().is_ok_and(|status| status["counts"][kind] == count && status["state"] == "healthy")
+            host.status().is_ok_and(|status| {
+                status["counts"][kind] == count && status["state"] == "healthy" && status["waiting_ms"] == 0
+            })
         });
     }
 }

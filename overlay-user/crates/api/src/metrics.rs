@@ -2,7 +2,11 @@
 //!
 //! No label names a node, an endpoint or a service, so the number of series does not grow with the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    time::Duration,
+};
 
 use super::{
     control::Control,
@@ -58,6 +62,13 @@ impl Page {
         self.single("endpoints", "Endpoints that this node knows.", counts.endpoints as u64);
         self.single("attached_endpoints", "Endpoints attached on this node.", counts.ports as u64);
         self.family("frames_total", "Frames forwarded or answered.", ["action"], by_key(&status.forwarded));
+        let waited = [([], Duration::from_millis(status.waiting_ms).as_secs_f64())];
+        self.family(
+            "change_wait_seconds",
+            "How long the oldest change has waited to take effect.",
+            [],
+            waited,
+        );
         self.single("audits_total", "Comparisons of the kernel with the desired state.", audit.runs);
         self.family(
             "repairs_total",
@@ -103,7 +114,7 @@ impl Page {
         name: &str,
         help: &str,
         keys: [&str; N],
-        samples: impl IntoIterator<Item = ([&'a str; N], u64)>,
+        samples: impl IntoIterator<Item = ([&'a str; N], impl Display)>,
     ) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         self.0.extend([format!("# HELP overlay_{name} {help}"), format!("# TYPE overlay_{name} {kind}")]);

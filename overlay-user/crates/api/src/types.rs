@@ -90,6 +90,9 @@ pub struct Status {
     /// The fill of the connection table; absent in older agents.
     #[serde(default)]
     pub connections: Option<ConnectionStatus>,
+    /// For how many milliseconds the oldest change has waited to take effect on this node; 0 if none waits.
+    #[serde(default)]
+    pub waiting_ms: u64,
     /// Object counts.
     pub counts: Counts,
     /// The version of the agent.

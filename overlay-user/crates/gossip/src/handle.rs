@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
 use ipnet::IpNet;
 use overlay_common::Vni;
 use overlay_model::cluster::{EndpointId, EndpointRequest, Service, ServiceId, error::MembershipError};
+use overlay_util::tasks::Tasks;
 use overlay_util::throttle::Throttle;
 use tokio::{
     sync::{Mutex, Notify, watch},
@@ -44,6 +44,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The handle of a running engine.
 #[derive(Clone)]
 pub struct Gossip {
+    tasks: Tasks,
     pub(super) engine: Arc<Mutex<Gossiper>>,
     /// Wakes the main loop.
     pub(super) wake: Arc<Notify>,
@@ -87,6 +88,7 @@ impl Gossip {
         let (wake, changed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let stopped = watch::Sender::new(false);
         let gossip = Self {
+            tasks: Tasks::default(),
             engine,
             wake,
             changed,
@@ -98,18 +100,25 @@ impl Gossip {
             options: watch::Sender::new(options),
         };
         gossip.wake_on_update().await;
-        let probes = gossip.options.borrow().probes.clone();
-        let probing = probe::run(Arc::clone(&gossip.engine), probes);
-        for work in [gossip.clone().run().boxed(), probing.boxed()] {
-            let mut stopped = gossip.stopped.subscribe();
-            tokio::spawn(async move {
-                tokio::select! {
-                    () = work => {}
-                    _ = stopped.wait_for(|stopped| *stopped) => {}
-                }
-            });
-        }
+        gossip.tasks.spawn_infallible("gossip", &gossip, |this| this.clone().until_stopped(this.run()));
+        gossip.tasks.spawn_infallible("liveness probes", &gossip, |this| {
+            let probing = probe::run(Arc::clone(&this.engine), this.options.borrow().probes.clone());
+            this.until_stopped(probing)
+        });
         Ok(gossip)
+    }
+
+    async fn until_stopped(self, work: impl Future<Output = ()>) {
+        let mut stopped = self.stopped.subscribe();
+        tokio::select! {
+            () = work => {}
+            _ = stopped.wait_for(|stopped| *stopped) => {}
+        }
+    }
+
+    /// The supervisor of its background tasks.
+    pub const fn tasks(&self) -> &Tasks {
+        &self.tasks
     }
 
     pub(super) async fn wake_on_update(&self) {

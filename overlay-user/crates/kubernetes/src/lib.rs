@@ -38,6 +38,7 @@ use overlay_model::{
     problem::Problem,
     tables::event::Event,
 };
+use overlay_util::tasks::Tasks;
 use tokio::{sync::watch::Sender, time::timeout};
 
 pub use self::{announce::leave, client::cause, node::Announcement, pods::PodError};
@@ -59,6 +60,7 @@ const RULES_TIMEOUT: Duration = Duration::from_secs(8);
 pub struct Kubernetes(Arc<Shared>);
 
 struct Shared {
+    tasks: Tasks,
     view: Mutex<View>,
     changed: Sender<()>,
     pods_file: PathBuf,
@@ -76,6 +78,11 @@ impl Changes {
 }
 
 impl Kubernetes {
+    /// The supervisor of its background tasks.
+    pub fn tasks(&self) -> &Tasks {
+        &self.0.tasks
+    }
+
     /// Starts watching the API server. `is_attached` reports whether an endpoint still has a device from a previous
     /// agent.
     pub async fn start(
@@ -91,14 +98,19 @@ impl Kubernetes {
         let mut view = View::new(&config.node.name, &config.cluster.kubernetes, own, pods);
         view.public_address = config.node.public_address;
         let view = Mutex::new(view);
-        let this = Self(Arc::new(Shared { view, changed: Sender::new(()), pods_file }));
+        let this =
+            Self(Arc::new(Shared { tasks: Tasks::default(), view, changed: Sender::new(()), pods_file }));
         migration::read_routes(&this);
-        tokio::spawn(migration::run(this.clone()));
-        watch::spawn_all(&this, &server);
-        tokio::spawn(warnings::run(this.clone(), server.clone()));
-        tokio::spawn(announce::run(this.clone(), server));
-        tokio::spawn(health_checks::run(this.clone()));
-        tokio::spawn(proxy::run(this.clone(), config.cluster.kubernetes.healthz_port));
+        let (tasks, connected) = (this.tasks(), (this.clone(), server));
+        tasks.spawn_infallible("migration", &this, migration::run);
+        watch::spawn_all(tasks, &connected);
+        tasks.spawn_infallible("Events", &connected, |(this, server)| warnings::run(this, server));
+        tasks.spawn_infallible("the Node's annotations", &connected, |(this, server)| {
+            announce::run(this, server)
+        });
+        tasks.spawn_infallible("health check ports", &this, health_checks::run);
+        let healthz = (this.clone(), config.cluster.kubernetes.healthz_port);
+        tasks.spawn_infallible("the healthz port", &healthz, |(this, port)| proxy::run(this, port));
         let mut changes = this.changes();
         let synced = async {
             while !this.view().is_synced() {

@@ -11,6 +11,7 @@ use kube::{
     api::{ApiResource, GroupVersionKind, ListParams},
     runtime::watcher::{self, Event, watcher},
 };
+use overlay_util::tasks::Tasks;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -49,17 +50,21 @@ pub(super) trait Watched:
     }
 }
 
-pub(super) fn spawn_all(engine: &Kubernetes, server: &Server) {
-    tokio::spawn(Watch::new(engine, server).run::<NodeObject>());
-    tokio::spawn(Watch::new(engine, server).run::<ServiceObject>());
-    tokio::spawn(Watch::new(engine, server).run::<SliceObject>());
-    tokio::spawn(Watch::new(engine, server).run::<PolicyObject>());
-    tokio::spawn(watch_for_policies::<PodObject>(engine.clone(), server.clone()));
-    tokio::spawn(watch_for_policies::<NamespaceObject>(engine.clone(), server.clone()));
+pub(super) fn spawn_all(tasks: &Tasks, connected: &(Kubernetes, Server)) {
+    tasks.spawn_infallible("Nodes", connected, watch::<NodeObject>);
+    tasks.spawn_infallible("Services", connected, watch::<ServiceObject>);
+    tasks.spawn_infallible("EndpointSlices", connected, watch::<SliceObject>);
+    tasks.spawn_infallible("NetworkPolicies", connected, watch::<PolicyObject>);
+    tasks.spawn_infallible("Pods", connected, watch_for_policies::<PodObject>);
+    tasks.spawn_infallible("Namespaces", connected, watch_for_policies::<NamespaceObject>);
+}
+
+async fn watch<W: Watched>((engine, server): (Kubernetes, Server)) {
+    Watch::new(&engine, &server).run::<W>().await;
 }
 
 /// Watches a kind only while policies need it.
-async fn watch_for_policies<W: Watched>(engine: Kubernetes, server: Server) {
+async fn watch_for_policies<W: Watched>((engine, server): (Kubernetes, Server)) {
     let mut changes = engine.changes();
     let mut wait_until = async |is_needed: bool| {
         while engine.view().needs_pods() != is_needed {

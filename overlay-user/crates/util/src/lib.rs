@@ -8,6 +8,7 @@ pub mod heap;
 pub mod logging;
 pub mod secret_file;
 pub mod state_file;
+pub mod tasks;
 pub mod text_file;
 pub mod throttle;
 pub mod words;

@@ -41,7 +41,10 @@ impl Handle {
             let _scan = scan;
             let has_room =
                 translated.iter().try_for_each(|connection| collector.add(connection)).is_continue();
-            if has_room && query.translated != Some(true) {
+            if has_room
+                && query.translated != Some(true)
+                && let Some(table) = table
+            {
                 table.for_each(|connection| collector.add(&connection))?;
             }
             Ok(collector.finish())

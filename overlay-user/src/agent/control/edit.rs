@@ -120,7 +120,7 @@ impl Handle {
         create.service = self.service(create.service.clone()).await?.id;
         let to = request::published(create)?;
         let agent = &mut *self.agent.lock().await;
-        agent.endpoints.check_publishable(to.service.network(), &agent.state)?;
+        agent.endpoints.check_publishable(to.service.network(), &agent.state, &*agent.host)?;
         // Whether an orchestrator can publish a port must not depend on which node receives the request.
         if !to.managed {
             agent.firewall.check_port(

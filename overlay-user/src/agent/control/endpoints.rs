@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Handle;
 use crate::{
-    agent::endpoints::{create_pair, find_declared, host},
+    agent::endpoints::{find_declared, host},
     engine::{EndpointSource, request},
 };
 
@@ -81,9 +81,13 @@ impl Handle {
 
     /// Creates an endpoint's devices and installs its port. A failure leaves no device behind.
     async fn attach(&self, id: &EndpointId, add: &EndpointAdd, fds: &NamespaceFds) -> ApiResult<()> {
-        let spec = self.agent.lock().await.begin_attach(id, add)?;
-        let created = create_pair(&spec, fds).await;
-        self.agent.lock().await.finish_attach(id, add, spec, created).await
+        let mut agent = self.agent.lock().await;
+        let spec = agent.begin_attach(id, add)?;
+        let creation = agent.host.create_pair(&spec, fds);
+        drop(agent);
+        let created = creation.await;
+        let port = self.agent.lock().await.finish_attach(id, add, spec, created).await?;
+        self.lock_when_loaded().await.check_attached(id, port).await
     }
 
     /// Unbinds a container and deletes its endpoint.
@@ -96,6 +100,7 @@ impl Handle {
             let mut agent = self.agent.lock().await;
             if agent.state.bound(id).is_some() {
                 agent.unbind(id).await?;
+                agent.settle().await;
             }
             allocator.delete(id).await?;
         } else {
@@ -127,20 +132,24 @@ impl Handle {
     /// Creates and removes the host's own endpoints for as long as the agent runs.
     pub(in crate::agent) async fn run_host_endpoints(self) {
         loop {
-            let missing = {
-                let agent = self.agent.lock().await;
-                host::missing(&agent.state, agent.endpoints.bindings())
-            };
-            let mut first_error = None;
-            for add in missing {
-                let added = match NamespaceFds::own() {
-                    Ok(own) => self.add_endpoint(&add, &own).await,
-                    Err(error) => Err(ApiError::failed(error.to_string())),
-                };
-                first_error = first_error.or(added.err().map(|refusal| refusal.message));
-            }
-            self.agent.lock().await.sync_host_endpoints(first_error).await;
+            self.sync_host_endpoints().await;
             sleep(HOST_POLL_INTERVAL).await;
         }
+    }
+
+    pub(in crate::agent) async fn sync_host_endpoints(&self) {
+        let missing = {
+            let agent = self.agent.lock().await;
+            host::missing(&agent.state, agent.endpoints.bindings())
+        };
+        let mut first_error = None;
+        for add in missing {
+            let added = match NamespaceFds::own() {
+                Ok(own) => self.add_endpoint(&add, &own).await,
+                Err(error) => Err(ApiError::failed(error.to_string())),
+            };
+            first_error = first_error.or(added.err().map(|refusal| refusal.message));
+        }
+        self.agent.lock().await.sync_host_endpoints(first_error).await;
     }
 }

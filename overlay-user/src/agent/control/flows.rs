@@ -10,6 +10,7 @@ use overlay_api::{
         TraceQuery, TraceReport, TraceStart,
     },
 };
+use overlay_bpf::Bpf;
 use tokio::time::sleep;
 
 use super::{Handle, peers::PeerRequest};
@@ -38,7 +39,8 @@ impl FlowControl for Handle {
         self.to_completion(|this| async move {
             let mut agent = this.agent.lock().await;
             agent.flows.record(&start, Instant::now());
-            agent.sync_recording().await;
+            agent.sync_recording();
+            agent.settle().await;
             Ok(agent.flows.recording(Instant::now()))
         })
         .await
@@ -99,6 +101,7 @@ impl Handle {
         fits: impl FnMut(&Flow) -> bool + Send,
     ) -> ApiResult<FlowList> {
         let agent = self.agent.lock().await;
-        Ok(agent.flows.list(after, agent.reconciler.datapath.lost_events()?, fits))
+        let lost = agent.reconciler.datapath.bpf().map_or(Ok(0), Bpf::lost_events)?;
+        Ok(agent.flows.list(after, lost, fits))
     }
 }

@@ -104,10 +104,15 @@ fn check_routing(agent: &Agent, create: &NetworkCreate) -> ApiResult<()> {
 /// Checks that the hosts can provide what a network requires of them. With `forwarding`, they turn that on themselves.
 fn check_hosts(agent: &Agent, create: &NetworkCreate, forwarding: bool) -> ApiResult<()> {
     if create.host || create.egress {
-        agent.endpoints.check_all_hosts_can_join(&create.name, &request::subnets(create)?, &agent.state)?;
+        agent.endpoints.check_all_hosts_can_join(
+            &create.name,
+            &request::subnets(create)?,
+            &agent.state,
+            &*agent.host,
+        )?;
     }
     if create.egress && !forwarding {
-        check_forwarding(agent.state.node_name(), &request::gateways(create)?)?;
+        check_forwarding(&*agent.firewall.kernel, agent.state.node_name(), &request::gateways(create)?)?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use overlay_api::{
     server::{ApiError, ApiResult},
     types::{Denials, NameMatch, PolicyCreate, PolicyInfo},
 };
+use overlay_bpf::Bpf;
 use overlay_model::{
     cluster::{
         Endpoint, Network, ServiceId, check_name,
@@ -64,7 +65,8 @@ impl PolicyControl for Handle {
         let mut found = self.find_policy(&name).await?;
         let agent = self.agent.lock().await;
         if let Some(policy) = agent.state.cluster().and_then(|cluster| cluster.policies.get(&found.name)) {
-            found.denials = denials(&found.name, policy, &agent.reconciler.datapath.rule_hits()?);
+            let hits = agent.reconciler.datapath.bpf().map(Bpf::rule_hits).transpose()?;
+            found.denials = denials(&found.name, policy, &hits.unwrap_or_default());
             found.matches = matches(&agent.state, &found.name, policy);
             found.warnings = agent.state.policy_warnings(&found.name, policy);
         }

@@ -8,18 +8,14 @@ use overlay_api::{
     types::EndpointAdd,
 };
 use overlay_host::{
-    netlink::{
-        Host, device_index,
-        veth::{self, Created, DefaultRoute, HOST_PREFIX, Pair, Routing, VethSpec},
-    },
-    netns::{NamespaceFds, OWN},
+    netlink::veth::{self, Created, DefaultRoute, HOST_PREFIX, Pair, Routing, VethSpec},
+    netns::OWN,
 };
 use overlay_model::{
     cluster::{Cluster, Endpoint, EndpointId, Network},
     datapath::Datapath,
     problem::ProblemCode,
     tables::{
-        Ifindex,
         event::{Event, PortPeer},
         state::State,
     },
@@ -28,14 +24,6 @@ use overlay_util::words::quoted;
 
 use super::{Binding, Endpoints, container_kind, host};
 use crate::agent::{health::Health, reconciler::Reconciler};
-
-/// Creates a device pair, replacing any that a crashed agent left behind.
-pub(in crate::agent) async fn create_pair(spec: &VethSpec, fds: &NamespaceFds) -> ApiResult<Created> {
-    // A separate netlink socket, because the kernel serves the requests of one socket in sequence.
-    let host = Host::open().map_err(|error| ApiError::failed(error.to_string()))?;
-    host.remove_leftover(&spec.host_name).await.map_err(|error| ApiError::failed(error.to_string()))?;
-    veth::create(&host, fds, spec).await.map_err(|error| ApiError::conflict(error.to_string()))
-}
 
 impl Endpoints {
     /// Checks a request and reserves the endpoint until `end_attach`. Returns the devices to create.
@@ -71,9 +59,7 @@ impl Endpoints {
                 quoted(&network.name)
             )));
         }
-        if add.host {
-            self.check_host_can_join(network, state)?;
-        }
+
         if !self.attaching.insert(id.clone()) {
             return Err(ApiError::conflict(format!(
                 "endpoint {id} is being bound to a container; choose another"
@@ -93,9 +79,9 @@ impl Endpoints {
         id: &EndpointId,
         add: &EndpointAdd,
         spec: VethSpec,
-        ifindex: Ifindex,
+        created: Created,
         state: &mut State,
-        reconciler: &mut Reconciler<impl Datapath>,
+        reconciler: &mut Reconciler<impl Datapath + ?Sized>,
     ) -> ApiResult<()> {
         let netns = if add.host { OWN } else { &add.netns };
         let binding = Binding {
@@ -107,24 +93,15 @@ impl Endpoints {
             published_only: add.host && host::is_published_only(id, state),
         };
         let behind = if binding.is_host() {
-            PortPeer::Host { end: device_index(&binding.ifname) }
+            PortPeer::Host { end: Some(created.container_ifindex) }
         } else {
             container_kind(Some(spec.pair))
         };
         self.bindings.insert(id.clone(), binding).map_err(|error| {
             ApiError::failed(format!("cannot save the endpoint in the state directory: {error}"))
         })?;
-        // Ignore the failure of an unrelated entry: only this port and its program matter here.
-        let result = reconciler.apply(state, Event::PortUp { id: id.clone(), ifindex, peer: behind });
-        let installed = reconciler.installed();
-        if !(installed.ports.contains_key(&ifindex)
-            && installed.hooks.iter().any(|hook| hook.ifindex == ifindex))
-        {
-            return Err(ApiError::failed(match result {
-                Err(error) => error.to_string(),
-                Ok(()) => format!("endpoint {id} is not among the desired ports; see `overlay status`"),
-            }));
-        }
+        let _checked_by_caller = reconciler
+            .apply(state, Event::PortUp { id: id.clone(), ifindex: created.host_ifindex, peer: behind });
         self.mtus.insert(id.clone(), spec.mtu);
         tracing::info!(endpoint = %id, netns, "bound");
         Ok(())

@@ -1,18 +1,11 @@
 //! Audits the endpoints' devices, and repairs what other processes changed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use ipnet::IpNet;
 use overlay_host::{
-    netlink::{
-        Host,
-        headroom::BRIDGE,
-        links::Link,
-        socket::RtnlError,
-        veth::{self, Pair},
-        wireguard,
-    },
-    netns, tap,
+    netlink::{headroom::BRIDGE, links::Link, socket::RtnlError, veth::Pair, wireguard},
+    tap,
 };
 use overlay_model::{
     cluster::EndpointId,
@@ -20,25 +13,35 @@ use overlay_model::{
     tables::{Anchors, Ifindex, state::State},
 };
 
-use super::{Binding, Endpoints};
-use crate::agent::{health::Health, reconciler::Findings};
+use super::Endpoints;
+use crate::agent::{
+    edge::HostNetwork,
+    health::Health,
+    reconciler::{Conflict, Findings},
+};
 
 impl Endpoints {
     /// Repairs the host end of every device pair, and the host's own interfaces. Returns the first error.
     pub(in crate::agent) async fn audit_devices(
         &mut self,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         findings: &mut Findings,
     ) -> Result<(), String> {
         let links = host.links().await.map_err(|error: RtnlError| error.to_string())?;
         let migrated = self.bindings.take_migrated();
         let bound: Vec<_> = state.bindings().map(|(id, ifindex)| (id.clone(), ifindex)).collect();
         let bridge = headroom_bridge(&links, !bound.is_empty(), host, findings).await;
+        let mut result = Ok(());
         for (id, ifindex) in &bound {
             let Some(link) = links.get(ifindex) else { continue };
-            let result = host.restore_host_end(id, link).await;
-            let mut altered = result.map_err(|error| format!("the veth of endpoint {id}: {error}"))?;
+            let mut altered = match host.restore_host_end(id, link).await {
+                Ok(altered) => altered,
+                Err(error) => {
+                    result = result.and(Err(format!("the veth of endpoint {id}: {error}")));
+                    continue;
+                }
+            };
             let lacks_headroom =
                 |bridge: &Ifindex| link.pair() == Some(Pair::Veth) && link.controller != Some(*bridge);
             if let Some(bridge) = bridge.filter(lacks_headroom) {
@@ -49,8 +52,10 @@ impl Endpoints {
                 }
             }
             // A device that an older version set up differently does not count as a repair.
-            for what in altered.into_iter().filter(|_| !migrated) {
-                findings.repaired("veth", format!("{}: {what}", link.name));
+            if !migrated {
+                for what in altered {
+                    findings.repaired_device("veth", Conflict::new(&link.name, what));
+                }
             }
         }
         let anchors = state.underlay().map_or_else(Anchors::default, |underlay| underlay.anchors);
@@ -68,12 +73,16 @@ impl Endpoints {
         let is_foreign =
             |ifindex, ip| ours(ifindex) || is_autoconfigured(ip, state) && is_other_device(ifindex);
         for (ifindex, ip) in
-            host.remove_selected_addresses(is_foreign).await.map_err(|error| error.to_string())?
+            host.remove_selected_addresses(&is_foreign).await.map_err(|error| error.to_string())?
         {
             let name = links.get(&ifindex).map_or("", |link| &link.name);
-            findings.repaired("veth", format!("{name}: address {ip}"));
+            let is_link_local = ip.parse::<Ipv4Addr>().is_ok_and(|ip| ip.is_link_local());
+            findings.repaired_device(
+                "veth",
+                Conflict { is_link_local, ..Conflict::new(name, format!("address {ip}")) },
+            );
         }
-        self.audit_interfaces(&links, &bound, state, host, findings).await
+        result.and(self.audit_interfaces(&links, &bound, state, host, findings).await)
     }
 
     /// Repairs the host's own interfaces in networks. Returns the first error.
@@ -82,7 +91,7 @@ impl Endpoints {
         links: &BTreeMap<Ifindex, Link>,
         bound: &[(EndpointId, Ifindex)],
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         findings: &mut Findings,
     ) -> Result<(), String> {
         let mut result = Ok(());
@@ -93,7 +102,7 @@ impl Endpoints {
             match host.restore_interface(end, &spec).await {
                 Ok(altered) => {
                     for what in altered {
-                        findings.repaired("veth", format!("{name}: {what}"));
+                        findings.repaired_device("veth", Conflict::new(name, what));
                     }
                 }
                 Err(error) => result = result.and(Err(format!("{name}: {error}"))),
@@ -106,11 +115,17 @@ impl Endpoints {
     pub(in crate::agent) async fn sync_mtus(
         &mut self,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         findings: &mut Findings,
         health: &mut Health,
     ) {
-        let Ok(links) = host.links().await else { return };
+        let links = match host.links().await {
+            Ok(links) => links,
+            Err(error) => {
+                return health
+                    .set(ProblemCode::Mtu, Some(format!("cannot list the network devices: {error}")));
+            }
+        };
         let mut failed = None;
         for (id, binding) in self.bindings.iter() {
             let desired = state.cluster().and_then(|cluster| {
@@ -130,17 +145,13 @@ impl Endpoints {
                 ));
                 continue;
             }
-            // Set the container's end first: the next audit checks only the host end, so that must change
-            // last.
-            match set_container_mtu(binding, link.ifindex, mtu).await {
+            match host.set_mtu(binding, link.ifindex, mtu).await {
                 Ok(()) => {
                     if self.mtus.insert(id.clone(), mtu) == Some(mtu) {
-                        findings.repaired("veth", format!("{}: mtu {}", link.name, link.mtu));
+                        findings
+                            .repaired_device("veth", Conflict::new(&link.name, format!("mtu {}", link.mtu)));
                     } else {
                         tracing::info!(endpoint = %id, mtu, "follows the underlay's MTU");
-                    }
-                    if let Err(error) = host.set_host_mtu(link.ifindex, mtu).await {
-                        failed = Some(format!("endpoint {id}: {error}"));
                     }
                 }
                 Err(error) => {
@@ -155,7 +166,7 @@ impl Endpoints {
     pub(in crate::agent) async fn check_bypassed_limits(
         &self,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         health: &mut Health,
     ) {
         let mut shaped = Vec::new();
@@ -180,13 +191,13 @@ fn is_autoconfigured(ip: IpNet, state: &State) -> bool {
 async fn headroom_bridge(
     links: &BTreeMap<Ifindex, Link>,
     needed: bool,
-    host: &Host,
+    host: &dyn HostNetwork,
     findings: &mut Findings,
 ) -> Option<Ifindex> {
     if let Some(bridge) = links.values().find(|link| link.name == BRIDGE && link.up)
         && host.set_bridge_down(bridge.ifindex).await.is_ok()
     {
-        findings.repaired("veth", format!("{BRIDGE}: up"));
+        findings.repaired_device("veth", Conflict::new(BRIDGE, "up"));
     }
     if !needed {
         return None;
@@ -195,14 +206,4 @@ async fn headroom_bridge(
         tracing::debug!(%error, "no headroom");
         None
     })
-}
-
-async fn set_container_mtu(binding: &Binding, host: Ifindex, mtu: u16) -> Result<(), String> {
-    let fds = if binding.is_host() {
-        netns::NamespaceFds::own()
-    } else {
-        netns::reopen_via_helper(&binding.netns).await
-    };
-    let fds = fds.map_err(|error| error.to_string())?;
-    veth::set_container_mtu(&fds, &binding.ifname, host, mtu).await.map_err(|error| error.to_string())
 }

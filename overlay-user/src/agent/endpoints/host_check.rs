@@ -7,11 +7,19 @@ use overlay_model::{cluster::Network, tables::state::State};
 use overlay_util::words::quoted;
 
 use super::Endpoints;
-use crate::agent::underlay::{equal_route, overlapping_route};
+use crate::agent::{
+    edge::HostNetwork,
+    underlay::{equal_route, overlapping_route},
+};
 
 impl Endpoints {
     /// Checks that this host can have an interface in a network.
-    pub(super) fn check_host_can_join(&self, network: &Network, state: &State) -> ApiResult<()> {
+    pub(in crate::agent) fn check_host_can_join(
+        &self,
+        network: &Network,
+        state: &State,
+        host: &dyn HostNetwork,
+    ) -> ApiResult<()> {
         let refused = |reason: String| {
             ApiError::conflict(format!("this host cannot join network {}: {reason}", quoted(&network.name)))
         };
@@ -32,15 +40,20 @@ impl Endpoints {
         if state.cluster().is_some_and(|cluster| cluster.pod_cidrs.contains_key(&network.name)) {
             return Ok(());
         }
-        let conflict = equal_route(&network.subnets)?;
+        let conflict = equal_route(&network.subnets, host)?;
         conflict.map_or(Ok(()), |conflict| Err(refused(format!("{conflict}; choose another subnet"))))
     }
 
     /// Checks that hosts can join a network, which its first published port requires.
-    pub(in crate::agent) fn check_publishable(&self, name: &str, state: &State) -> ApiResult<()> {
+    pub(in crate::agent) fn check_publishable(
+        &self,
+        name: &str,
+        state: &State,
+        host: &dyn HostNetwork,
+    ) -> ApiResult<()> {
         let Some(cluster) = state.cluster() else { return Ok(()) };
         let network = cluster.networks.get(name).filter(|network| !cluster.has_hosts(network));
-        network.map_or(Ok(()), |network| self.check_all_hosts_can_join(name, &network.subnets, state))
+        network.map_or(Ok(()), |network| self.check_all_hosts_can_join(name, &network.subnets, state, host))
     }
 
     /// Checks that every host can have an interface in a network with these subnets.
@@ -49,6 +62,7 @@ impl Endpoints {
         name: &str,
         subnets: &[IpNet],
         state: &State,
+        host: &dyn HostNetwork,
     ) -> ApiResult<()> {
         let Some(cluster) = state.cluster() else { return Ok(()) };
         let refused = |reason: String| {
@@ -70,7 +84,7 @@ impl Endpoints {
         {
             return refused(format!("it overlaps {lan}, this host's own network"));
         }
-        if let Some(conflict) = overlapping_route(subnets)? {
+        if let Some(conflict) = overlapping_route(subnets, host)? {
             return refused(conflict);
         }
         let others = cluster.networks.values().filter(|other| cluster.has_hosts(other));

@@ -99,7 +99,7 @@ impl Endpoints {
 }
 
 /// Announces moved addresses to the local containers.
-pub(in crate::agent) fn announce_moves(moved: &[Moved], state: &State, datapath: &mut impl Datapath) {
+pub(in crate::agent) fn announce_moves(moved: &[Moved], state: &State, datapath: &mut dyn Datapath) {
     let Some(cluster) = state.cluster().filter(|_| !moved.is_empty()) else { return };
     let ports = || {
         let bound = state.bindings();

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use overlay_host::firewall::{
-    FirewallPrograms, ForwardRules, ForwardStats, OtherFirewall, Rules, Traffic, other_firewalls,
-};
+use crate::agent::edge::Netfilter;
+use overlay_host::firewall::{ForwardRules, ForwardStats, OtherFirewall, Rules, Traffic, other_firewalls};
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::list;
 
@@ -59,12 +58,12 @@ impl ForwardMonitor {
 }
 
 /// Whether connections were dropped although all firewalls have our accept rules, as by an allowlist in `DOCKER-USER`.
-pub(super) fn is_intended(stats: &ForwardStats, rules: &Rules, programs: &FirewallPrograms) -> bool {
+pub(super) fn is_intended(stats: &ForwardStats, rules: &Rules, kernel: &dyn Netfilter) -> bool {
     let (Traffic::Egress(subnet) | Traffic::Published(subnet)) = stats.traffic;
     let mut interfaces = rules.interfaces.iter().filter(|iface| iface.subnets.contains(&subnet));
     stats.attempted > stats.forwarded
         && interfaces.any(|iface| iface.forward_rules == ForwardRules::LikeDocker)
-        && other_firewalls(subnet.addr().is_ipv4()).iter().all(|firewall| programs.has_opened(firewall))
+        && other_firewalls(subnet.addr().is_ipv4()).iter().all(|firewall| kernel.has_opened(firewall))
 }
 
 /// The commands that make a firewall forward our traffic. Our own table still admits only published ports.

@@ -1,7 +1,7 @@
 //! Sets and checks the host's IP forwarding sysctls, which egress and published ports depend on.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{BufRead as _, BufReader},
     net::IpAddr,
 };
@@ -19,11 +19,11 @@ use overlay_model::{
 };
 use overlay_util::words::{list, quoted};
 
-use crate::agent::endpoints::Bindings;
+use crate::agent::{edge::Netfilter, endpoints::Bindings};
 
 /// The address families that the kernel forwards.
-pub(super) fn enabled() -> EgressFamilies {
-    let [v4, v6] = Family::ALL.map(|family| family.forwarding() != Forwarding::Off);
+pub(super) fn enabled(kernel: &dyn Netfilter) -> EgressFamilies {
+    let [v4, v6] = Family::ALL.map(|family| kernel.forwarding(family) != Forwarding::Off);
     EgressFamilies { v4, v6 }
 }
 
@@ -35,7 +35,7 @@ fn needs(network: &Network, is_v4: bool, state: &State) -> bool {
 
 /// The families that the host is to forward only for our networks. It takes `--publish` to turn one on, which then stays on
 /// while any network needs it.
-pub(super) fn own_families(state: &State, bindings: &Bindings) -> Vec<Family> {
+pub(super) fn own_families(kernel: &dyn Netfilter, state: &State, bindings: &Bindings) -> Vec<Family> {
     let is_own = |family: &Family| {
         let joined = bindings.of_host().filter_map(|(id, _)| {
             let cluster = state.cluster().filter(|cluster| cluster.endpoints.contains_key(id))?;
@@ -43,22 +43,13 @@ pub(super) fn own_families(state: &State, bindings: &Bindings) -> Vec<Family> {
         });
         let mut needing = joined.filter(|network| needs(network, *family == Family::V4, state)).peekable();
         needing.peek().is_some()
-            && match family.forwarding() {
+            && match kernel.forwarding(*family) {
                 Forwarding::Off => needing.any(|network| network.forwarding),
                 Forwarding::Ours => true,
                 Forwarding::Foreign => false,
             }
     };
     Family::ALL.into_iter().filter(is_own).collect()
-}
-
-/// Turns our forwarding of some families on or off. `problem` reports one that stays off.
-pub(super) fn switch(families: impl IntoIterator<Item = Family>, is_on: bool) {
-    for family in families {
-        if let Err(error) = family.set_forwarding(is_on) {
-            tracing::warn!(%error, "cannot change {family} forwarding");
-        }
-    }
 }
 
 const fn family_name(is_v4: bool) -> &'static str {
@@ -79,8 +70,12 @@ fn command(settings: &str) -> String {
 }
 
 /// Checks that a node forwards the families of a new network's gateways.
-pub(in crate::agent) fn check_forwarding(node: &str, gateways: &[IpAddr]) -> ApiResult<()> {
-    let EgressFamilies { v4, v6 } = enabled();
+pub(in crate::agent) fn check_forwarding(
+    kernel: &dyn Netfilter,
+    node: &str,
+    gateways: &[IpAddr],
+) -> ApiResult<()> {
+    let EgressFamilies { v4, v6 } = enabled(kernel);
     let lacks = |(is_v4, is_on): &(bool, bool)| !is_on && gateways.iter().any(|ip| ip.is_ipv4() == *is_v4);
     let missing: Vec<_> =
         [(true, v4), (false, v6)].into_iter().filter(lacks).map(|(is_v4, _)| is_v4).collect();
@@ -96,8 +91,13 @@ pub(in crate::agent) fn check_forwarding(node: &str, gateways: &[IpAddr]) -> Api
 }
 
 /// The problem, if forwarding is off where a network needs it.
-pub(super) fn problem(enabled: EgressFamilies, state: &State, rules: &Rules) -> Option<Problem> {
-    family_problem(enabled, state, rules).or_else(|| device_problem(rules, enabled.v4))
+pub(super) fn problem(
+    kernel: &dyn Netfilter,
+    enabled: EgressFamilies,
+    state: &State,
+    rules: &Rules,
+) -> Option<Problem> {
+    family_problem(enabled, state, rules).or_else(|| device_problem(kernel, rules, enabled.v4))
 }
 
 fn family_problem(enabled: EgressFamilies, state: &State, rules: &Rules) -> Option<Problem> {
@@ -127,11 +127,9 @@ fn family_problem(enabled: EgressFamilies, state: &State, rules: &Rules) -> Opti
 }
 
 /// IPv4 also has a per-device sysctl, which a new device inherits from `conf/default`, and which network managers may turn off.
-fn device_problem(rules: &Rules, forwards_v4: bool) -> Option<Problem> {
+fn device_problem(kernel: &dyn Netfilter, rules: &Rules, forwards_v4: bool) -> Option<Problem> {
     let setting = |device: &str| format!("net/ipv4/conf/{device}/forwarding");
-    let is_off = |device: &&str| {
-        fs::read_to_string(format!("/proc/sys/{}", setting(device))).is_ok_and(|value| value.trim() == "0")
-    };
+    let is_off = |device: &&str| !kernel.forwards_v4_from(device);
     let needs_v4 = |interface: &&Interface| {
         (interface.egress || interface.published)
             && interface.subnets.iter().any(|subnet| subnet.addr().is_ipv4())

@@ -14,10 +14,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
 };
 
-use overlay_host::{
-    firewall::{self, Translation},
-    host_ports::Process,
-};
+use overlay_host::{firewall::Translation, host_ports::Process};
 use overlay_model::{
     cluster::{Cluster, EndpointId, NodePort, PUBLISH_LABEL, Protocol, PublishError, Published},
     problem::{Problem, ProblemCode},
@@ -32,7 +29,11 @@ pub(super) use self::{
     endpoint::endpoint_ports,
     table::{Destination, HostPort},
 };
-use crate::agent::{endpoints::Bindings, health::Health};
+use crate::agent::{
+    edge::{Netfilter, Reserve},
+    endpoints::Bindings,
+    health::Health,
+};
 
 /// The ports that the node itself needs, which cannot be published.
 pub(in crate::agent) struct ReservedPorts {
@@ -76,8 +77,8 @@ pub(in crate::agent) struct HostPorts {
 }
 
 impl HostPorts {
-    pub(super) fn new(reserved: ReservedPorts) -> Self {
-        Self { table: PortTable::default(), blocked: BTreeMap::new(), reserved }
+    pub(super) fn new(reserved: ReservedPorts, reserve: Reserve) -> Self {
+        Self { table: PortTable::new(reserve), blocked: BTreeMap::new(), reserved }
     }
 
     pub(in crate::agent) fn reserve_for_engine(&mut self, port: Option<(u16, &'static str)>) {
@@ -108,20 +109,29 @@ impl HostPorts {
         self.blocked.get(&at).map(|blocked| &blocked.reason)
     }
 
-    /// Whether a service has a published port that no sync has tried yet.
-    pub(super) fn has_new(&self, state: &State) -> bool {
+    /// Whether a service has a published port that no sync has tried yet, or has given up a blocked one.
+    pub(super) fn is_outdated(&self, state: &State) -> bool {
         let ports = state.cluster().map(service_ports).unwrap_or_default();
         ports.iter().any(|port| !self.is_forwarded(port) && self.conflict(port.at).is_none())
+            || self.blocked.iter().any(|(at, blocked)| {
+                matches!(blocked.to, Destination::Service(_)) && !ports.iter().any(|port| port.at == *at)
+            })
     }
 
-    /// Acquires the desired ports, releases the others and reports conflicts. With `is_first`, a port that the previous
-    /// agent forwarded stays forwarded even if a process has bound it since.
-    pub(super) fn sync(&mut self, is_first: bool, state: &State, bindings: &Bindings, health: &mut Health) {
+    /// Acquires the desired ports, releases the others and reports conflicts. A port that the `previous` table
+    /// forwards stays forwarded even if a process has bound it since.
+    pub(super) fn sync(
+        &mut self,
+        previous: Option<&dyn Netfilter>,
+        state: &State,
+        bindings: &Bindings,
+        health: &mut Health,
+    ) {
         let Some(cluster) = state.cluster() else { return };
         let (services, endpoints) = (service_ports(cluster), endpoint_ports(cluster, bindings));
         let all = || services.iter().flat_map(|port| port.translations.iter().copied()).collect::<Vec<_>>();
         let inherited =
-            if is_first { firewall::installed_translations(&all()).unwrap_or_default() } else { Vec::new() };
+            previous.and_then(|table| table.installed_translations(&all()).ok()).unwrap_or_default();
         // A container got its port while no service had it, so the container keeps it.
         self.table.retain(services.iter().chain(&endpoints));
         let before = mem::take(&mut self.blocked);
@@ -261,10 +271,11 @@ mod tests {
         let service = "[[service]]\nnetwork = \"blue\"\nname = \"web\"\nvip = \"10.1.0.100\"\npublish = [\"7946:80\"]\n";
         let (state, mut health) = (fixture::state_with(service), fixture::health());
         let engine = Some((7946, "the engine"));
-        let mut ports = HostPorts::new(ReservedPorts { vxlan: 4789, wireguard: [51820, 51821], engine });
-        assert!(ports.has_new(&state));
-        ports.sync(false, &state, &Bindings::open(dir.path()), &mut health);
-        assert!(!ports.has_new(&state));
+        let mut ports =
+            HostPorts::new(ReservedPorts { vxlan: 4789, wireguard: [51820, 51821], engine }, |_, _| Ok(None));
+        assert!(ports.is_outdated(&state));
+        ports.sync(None, &state, &Bindings::open(dir.path()), &mut health);
+        assert!(!ports.is_outdated(&state));
         assert_eq!(
             health.problem(ProblemCode::PortTaken).expect("reported").message,
             "port 7946/tcp of this host is taken by the engine, so it is not forwarded to service blue.web"

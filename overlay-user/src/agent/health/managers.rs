@@ -34,7 +34,7 @@ pub(in crate::agent) fn conflict_problem(conflicts: &[Conflict]) -> Option<Probl
     // The host's interface in a network may have any name.
     let renamed = subjects.iter().copied().filter(|name| !has_pattern(name) && device_index(name).is_some());
     let patterns: Vec<&str> = PATTERNS.into_iter().chain(renamed).collect();
-    let has_link_local = conflicts.iter().any(|conflict| conflict.change.starts_with("address 169.254."));
+    let has_link_local = conflicts.iter().any(|conflict| conflict.is_link_local);
     let manager = conflicts
         .iter()
         .find_map(manager_in)

@@ -20,11 +20,19 @@ pub(in crate::agent) struct Conflict {
     pub(in crate::agent) subject: String,
     /// What the other process last did.
     pub(in crate::agent) change: String,
+    /// Whether it has added an IPv4 link-local address.
+    pub(in crate::agent) is_link_local: bool,
+}
+
+impl Conflict {
+    pub(in crate::agent) fn new(subject: &str, change: impl Into<String>) -> Self {
+        Self { subject: subject.to_owned(), change: change.into(), is_link_local: false }
+    }
 }
 
 #[derive(Debug)]
 struct Series {
-    change: String,
+    latest: Conflict,
     repairs: u32,
     last: Instant,
     longest_interval: Duration,
@@ -49,14 +57,13 @@ pub(super) struct Conflicts {
 }
 
 impl Conflicts {
-    /// Records a repair, given as `subject: change`.
-    pub(super) fn record(&mut self, what: &str, now: Instant) {
-        let Some((subject, change)) = what.split_once(": ") else { return };
+    pub(super) fn record(&mut self, repair: Conflict, now: Instant) {
         // Values may differ each time, as link-local addresses do.
-        let setting = change.split(' ').filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
+        let setting =
+            repair.change.split(' ').filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
         let first =
-            || Series { change: String::new(), repairs: 1, last: now, longest_interval: Duration::ZERO };
-        let series = self.series.entry((subject.to_owned(), setting)).or_insert_with(first);
+            || Series { latest: repair.clone(), repairs: 1, last: now, longest_interval: Duration::ZERO };
+        let series = self.series.entry((repair.subject.clone(), setting)).or_insert_with(first);
         let interval = now.duration_since(series.last);
         if interval > MAX_INTERVAL && series.is_over(now) {
             *series = first();
@@ -65,7 +72,7 @@ impl Conflicts {
             series.longest_interval = series.longest_interval.max(interval.min(MAX_INTERVAL));
             series.last = now;
         }
-        change.clone_into(&mut series.change);
+        series.latest = repair;
     }
 
     /// The current conflicts. They end at once when their manager releases the devices.
@@ -84,12 +91,7 @@ impl Conflicts {
             .retain(|_, series| now.duration_since(series.last) <= MAX_INTERVAL || !series.is_over(now));
         let current =
             self.series.iter().filter(|(_, series)| series.repairs >= MIN_REPAIRS && !series.is_over(now));
-        current
-            .map(|((subject, _), series)| Conflict {
-                subject: subject.clone(),
-                change: series.change.clone(),
-            })
-            .collect()
+        current.map(|(_, series)| series.latest.clone()).collect()
     }
 }
 
@@ -101,7 +103,8 @@ mod tests {
     fn is_conflict(repairs: &[(u64, &str)], at: u64) -> bool {
         let (start, mut conflicts) = (Instant::now(), Conflicts::default());
         for (second, what) in repairs {
-            conflicts.record(what, start + Duration::from_secs(*second));
+            let (subject, change) = what.split_once(": ").expect("a repair");
+            conflicts.record(Conflict::new(subject, change), start + Duration::from_secs(*second));
         }
         !conflicts.current(start + Duration::from_secs(at), |_| false).is_empty()
     }
@@ -127,7 +130,7 @@ mod tests {
         let (start, mut conflicts) = (Instant::now(), Conflicts::default());
         let at = |second| start + Duration::from_secs(second);
         for second in [0, 100, 200] {
-            conflicts.record("ov-1: down", at(second));
+            conflicts.record(Conflict::new("ov-1", "down"), at(second));
         }
         let counts =
             [true, true, false, false].map(|is_managed| conflicts.current(at(210), |_| is_managed).len());

@@ -16,7 +16,7 @@ use super::Reconciler;
 #[must_use = "the programs stay attached"]
 pub(in crate::agent) struct ClosedPort(Tables);
 
-impl<D: Datapath> Reconciler<D> {
+impl<D: Datapath + ?Sized> Reconciler<D> {
     /// Applies an event to the state and the datapath.
     pub(in crate::agent) fn apply(&mut self, state: &mut State, event: Event) -> Result<(), DatapathError> {
         let touched = self.touched(state, &event);
@@ -32,7 +32,7 @@ impl<D: Datapath> Reconciler<D> {
     /// What must be written for an event; `None` for all tables, as when they are staged.
     fn touched(&self, state: &State, event: &Event) -> Option<Touched> {
         let touched = state.touched(event).filter(|_| !self.datapath.is_staged())?;
-        Some(if self.error.is_some() { touched.with_whole_sets() } else { touched })
+        Some(if self.is_current() { touched } else { touched.with_whole_sets() })
     }
 
     /// Removes an endpoint's port from the maps but leaves its programs attached, so they drop all traffic until the

@@ -9,9 +9,8 @@ use overlay_api::types::{Audit, Repair};
 use overlay_model::tables::{Tables, plan::Op};
 
 use super::conflicts::{Conflict, Conflicts};
+use crate::agent::clock::unix_time;
 
-/// The kinds of repairs that a network manager causes.
-const DEVICE_KINDS: [&str; 3] = ["anchor", "route", "veth"];
 /// The number of recent repairs that are listed individually.
 const MAX_RECENT: usize = 20;
 
@@ -36,13 +35,17 @@ impl Findings {
     pub(in crate::agent) fn repaired(&mut self, kind: &'static str, what: String) {
         tracing::warn!(kind, what, "changed by another process; repaired");
         *self.by_kind.entry(kind).or_default() += 1;
-        if DEVICE_KINDS.contains(&kind) {
-            self.conflicts.record(&what, Instant::now());
-        }
+
         if self.recent.len() == MAX_RECENT {
             self.recent.pop_front();
         }
-        self.recent.push_back(Repair { at: self.last, kind: kind.into(), what });
+        self.recent.push_back(Repair { at: Some(unix_time()), kind: kind.into(), what });
+    }
+
+    /// Like `repaired`, for a setting that a network manager may keep changing.
+    pub(in crate::agent) fn repaired_device(&mut self, kind: &'static str, repair: Conflict) {
+        self.repaired(kind, format!("{}: {}", repair.subject, repair.change));
+        self.conflicts.record(repair, Instant::now());
     }
 
     /// Records the steps that restore the installed tables from the `found` ones.

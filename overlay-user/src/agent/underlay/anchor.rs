@@ -1,9 +1,6 @@
 //! The anchors: one fallback VXLAN device for each address family of the node.
 
-use overlay_host::netlink::{
-    Host,
-    anchor::{Anchor, AnchorError, check_port},
-};
+use overlay_host::netlink::anchor::{Anchor, AnchorError, check_port};
 use overlay_model::{
     cluster::Vteps,
     problem::ProblemCode,
@@ -11,7 +8,11 @@ use overlay_model::{
 };
 
 use super::UnderlayManager;
-use crate::agent::{health::Health, reconciler::Findings};
+use crate::agent::{
+    edge::HostNetwork,
+    health::Health,
+    reconciler::{Conflict, Findings},
+};
 
 impl UnderlayManager {
     /// Creates or repairs the anchor of each address family in `vteps`, and deletes the anchor of an unused family.
@@ -20,7 +21,7 @@ impl UnderlayManager {
         &self,
         vteps: Vteps,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         findings: &mut Findings,
         health: &mut Health,
     ) -> Anchors {
@@ -45,7 +46,7 @@ impl UnderlayManager {
         anchor: Anchor,
         is_needed: bool,
         before: Option<Ifindex>,
-        host: &Host,
+        host: &dyn HostNetwork,
         findings: &mut Findings,
     ) -> Result<Option<Ifindex>, AnchorError> {
         if !is_needed {
@@ -55,7 +56,7 @@ impl UnderlayManager {
         let (ifindex, altered) = host.anchor(anchor, self.vxlan.port).await?;
         let deleted = before.is_some_and(|before| before != ifindex).then(|| "deleted".to_owned());
         for what in altered.into_iter().filter(|_| before.is_some()).chain(deleted) {
-            findings.repaired("anchor", format!("{}: {what}", anchor.name()));
+            findings.repaired_device("anchor", Conflict::new(anchor.name(), what));
         }
         Ok(Some(ifindex))
     }
@@ -64,7 +65,7 @@ impl UnderlayManager {
     pub(in crate::agent) async fn audit_anchors(
         &mut self,
         state: &State,
-        host: &Host,
+        host: &dyn HostNetwork,
         findings: &mut Findings,
         health: &mut Health,
     ) -> bool {

@@ -8,16 +8,13 @@ use overlay_api::{
 use overlay_common::Vni;
 use overlay_host::{
     firewall::OWN_DEVICES,
-    netlink::{
-        device_name,
-        foreign_routes::{ForeignRoute, foreign_routes},
-    },
+    netlink::{device_name, foreign_routes::ForeignRoute},
 };
 use overlay_model::{cluster::Network, problem::ProblemCode, tables::state::State};
 use overlay_util::words::{list, quoted};
 
 use super::UnderlayManager;
-use crate::agent::health::Health;
+use crate::agent::{edge::HostNetwork, health::Health};
 
 /// Whether a route only summarises address space, like 10.0.0.0/8, or the 0.0.0.0/1 of a VPN.
 fn is_summary(route: &ForeignRoute) -> bool {
@@ -39,19 +36,22 @@ fn overlapping(routes: &[ForeignRoute], subnets: &[IpNet]) -> Option<String> {
 }
 
 /// Describes a route of this host that overlaps these subnets.
-pub(in crate::agent) fn overlapping_route(subnets: &[IpNet]) -> ApiResult<Option<String>> {
-    Ok(overlapping(&routes()?, subnets))
+pub(in crate::agent) fn overlapping_route(
+    subnets: &[IpNet],
+    host: &dyn HostNetwork,
+) -> ApiResult<Option<String>> {
+    Ok(overlapping(&routes(host)?, subnets))
 }
 
 /// Describes a route of this host that an interface in these subnets would replace.
-pub(in crate::agent) fn equal_route(subnets: &[IpNet]) -> ApiResult<Option<String>> {
-    let mut routes = routes()?;
+pub(in crate::agent) fn equal_route(subnets: &[IpNet], host: &dyn HostNetwork) -> ApiResult<Option<String>> {
+    let mut routes = routes(host)?;
     routes.retain(|route| subnets.iter().any(|subnet| subnet.trunc() == route.to));
     Ok(overlapping(&routes, subnets))
 }
 
-fn routes() -> ApiResult<Vec<ForeignRoute>> {
-    foreign_routes().map_err(|error| ApiError::unavailable(format!("cannot list the routes: {error}")))
+fn routes(host: &dyn HostNetwork) -> ApiResult<Vec<ForeignRoute>> {
+    host.foreign_routes().map_err(|error| ApiError::unavailable(format!("cannot list the routes: {error}")))
 }
 
 /// Refuses a VNI that a vxlan device of this host uses on our UDP port.
@@ -81,7 +81,12 @@ impl UnderlayManager {
 
     /// Reports the networks with a host interface that overlap a route of the host. The routes are read only after they
     /// changed, which they also do when such an interface appears.
-    pub(in crate::agent) fn check_routes(&mut self, state: &State, health: &mut Health) {
+    pub(in crate::agent) fn check_routes(
+        &mut self,
+        state: &State,
+        host: &dyn HostNetwork,
+        health: &mut Health,
+    ) {
         let Some(cluster) = state.cluster().filter(|_| self.has_new_routes) else { return };
         // Pod CIDRs have a check of their own, and so has the LAN.
         let is_checked = |network: &&Network| {
@@ -90,7 +95,7 @@ impl UnderlayManager {
                 && state.overlapping_lan(network).is_none()
         };
         let networks: Vec<_> = cluster.networks.values().filter(is_checked).collect();
-        let routes = if networks.is_empty() { Ok(Vec::new()) } else { foreign_routes() };
+        let routes = if networks.is_empty() { Ok(Vec::new()) } else { host.foreign_routes() };
         let Ok(routes) = routes.inspect_err(|error| tracing::warn!(%error, "cannot list the routes")) else {
             return;
         };

@@ -8,13 +8,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_host::netlink::{
-    Host, UnderlayError, UnderlaySelect, device_index, device_name, links::DeviceAddress,
-};
+use overlay_host::netlink::{UnderlayError, UnderlaySelect, device_name, links::DeviceAddress};
 use overlay_model::config::{Config, Engine};
 use overlay_util::words::list;
 
 use super::saved::Saved;
+use crate::agent::edge::HostNetwork;
 
 /// How long a missing VTEP address is waited for while the device has another.
 const FALLBACK_DELAY: Duration = Duration::from_secs(10);
@@ -57,7 +56,7 @@ impl VtepTracker {
     }
 
     /// Like `update`, but does not wait for a missing address.
-    pub(super) async fn update_now(&mut self, host: &Host) -> Result<IpAddr, UnderlayError> {
+    pub(super) async fn update_now(&mut self, host: &dyn HostNetwork) -> Result<IpAddr, UnderlayError> {
         self.delay = Duration::ZERO;
         let result = self.update(host).await;
         self.delay = FALLBACK_DELAY;
@@ -65,9 +64,9 @@ impl VtepTracker {
     }
 
     /// Reads the device's addresses and returns the VTEP. Fails while there is none.
-    pub(super) async fn update(&mut self, host: &Host) -> Result<IpAddr, UnderlayError> {
+    pub(super) async fn update(&mut self, host: &dyn HostNetwork) -> Result<IpAddr, UnderlayError> {
         let mut addresses = host.device_addresses().await?;
-        let mut ifindex = device_index(&self.saved.device);
+        let mut ifindex = host.device_index(&self.saved.device);
         let holders = addresses.iter().filter(|address| address.ip == self.saved.vtep);
         if self.follows_device
             && let Some(holder) = holders.min_by_key(|address| Some(address.ifindex) != ifindex)

@@ -2,17 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use overlay_host::netlink::links::peer_netns;
+use async_trait::async_trait;
 use overlay_model::{
     cluster::{Cluster, Endpoint, EndpointChanges, MAX_LABELS, policy::Bypass},
     problem::ProblemCode,
     tables::event::Event,
 };
 
-use super::Agent;
+use super::{
+    Agent,
+    part::{Due, Part, Update},
+};
+
+/// Records them while the cluster has policies.
+pub(super) struct Bypasses;
+
+#[async_trait]
+impl Part for Bypasses {
+    fn name(&self) -> &'static str {
+        "policy bypasses"
+    }
+
+    fn observe(&self, update: Update, _: &mut Agent) -> Due {
+        Due::Now.when(matches!(update, Update::Cluster | Update::Policies))
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        agent.find_bypasses().await;
+    }
+
+    async fn audit(&self, agent: &mut Agent) {
+        self.sync(agent).await;
+        agent.check_second_networks();
+    }
+}
 
 impl Agent {
-    pub(super) async fn find_bypasses(&mut self) {
+    async fn find_bypasses(&mut self) {
         let changes = self.changed_bypasses().await.unwrap_or_default();
         if let Some(membership) = self.engine.membership() {
             for endpoint in changes.into_values().flatten() {
@@ -20,17 +46,18 @@ impl Agent {
             }
         } else if !changes.is_empty() {
             let _retried_by_audit = self.reconciler.apply(&mut self.state, Event::Endpoints(changes));
+            self.notify(Update::LocalEndpoints);
         }
     }
 
     /// Reports a container that is restricted in only one of our networks.
-    pub(super) fn check_second_networks(&mut self) {
+    fn check_second_networks(&mut self) {
         let mut containers = BTreeMap::<_, Vec<_>>::new();
         if let Some(cluster) = self.cluster_with_policies() {
             let local = self
                 .state
                 .bindings()
-                .filter_map(|(id, port)| peer_netns(port).zip(cluster.endpoints.get(id)));
+                .filter_map(|(id, port)| self.host.peer_netns(port).zip(cluster.endpoints.get(id)));
             local.for_each(|(netns, endpoint)| containers.entry(netns).or_default().push(endpoint));
         }
         let problem = containers.values().filter(|all| all.len() > 1).find_map(|all| {

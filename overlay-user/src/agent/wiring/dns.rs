@@ -1,35 +1,60 @@
-//! Keeps the DNS server's device, the gateways and the zone in step.
+//! The parts for the DNS server.
 
+use async_trait::async_trait;
 use overlay_model::problem::ProblemCode;
 
-use super::Agent;
+use super::{
+    Agent,
+    part::{Due, Part, Update},
+};
 
-impl Agent {
-    /// Ensures the device, and returns whether the tables need a sync for it.
-    pub(super) async fn ensure_dns_device(&mut self) -> bool {
-        match self.dns.ensure_device(&self.state, &self.host).await {
-            Ok(device) => self.state.set_dns_device(device),
-            Err(problem) => {
-                self.health.report(problem);
-                false
-            }
-        }
+/// Keeps the device, to which the tables refer.
+pub(super) struct DnsDevice;
+
+#[async_trait]
+impl Part for DnsDevice {
+    fn name(&self) -> &'static str {
+        "the DNS device"
     }
 
-    /// Updates all that the server needs. Returns whether a network has DNS.
-    pub(in crate::agent) async fn sync_dns(&mut self) -> bool {
-        if self.ensure_dns_device().await {
-            self.sync().await;
-        }
-        if self.state.dns_device().is_some() || !self.dns.is_active() {
-            let problem = self.dns.ensure_server(&self.state, self.endpoints.bindings()).err();
-            self.health.update(ProblemCode::Dns, problem);
-        }
-        self.sync_dns_redirects().await;
-        self.dns.is_active()
+    fn observe(&self, update: Update, agent: &mut Agent) -> Due {
+        Due::Now.when(update == Update::Cluster || update == Update::Tick && agent.dns.is_active())
     }
 
-    pub(super) async fn sync_dns_redirects(&mut self) {
-        self.dns.redirects.sync(&self.state, self.endpoints.bindings()).await;
+    async fn sync(&self, agent: &mut Agent) {
+        let device = agent.dns.ensure_device(&agent.state, &*agent.host).await;
+        if device.as_ref().is_ok_and(|device| agent.state.set_dns_device(*device)) {
+            agent.notify(Update::Node);
+        }
+        agent.dns.device_failure = device.err();
+    }
+
+    fn is_behind(&self, agent: &Agent) -> bool {
+        agent.dns.device_failure.is_some()
+    }
+}
+
+/// Writes the zone, and watches the server.
+pub(super) struct DnsServer;
+
+#[async_trait]
+impl Part for DnsServer {
+    fn name(&self) -> &'static str {
+        "the DNS zone"
+    }
+
+    fn observe(&self, update: Update, _: &mut Agent) -> Due {
+        // Podman may have a new bridge, or the server may have exited.
+        Due::Soon.when(update.changes_state() || matches!(update, Update::Netlink | Update::Tick))
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        let Agent { dns, state, endpoints, health, .. } = agent;
+        let mut problem = dns.device_failure.clone();
+        if state.dns_device().is_some() {
+            problem = problem.or(dns.ensure_server(state, endpoints.bindings()).err());
+        }
+        health.update(ProblemCode::Dns, problem);
+        dns.redirects.sync(state, endpoints.bindings()).await;
     }
 }

@@ -8,24 +8,18 @@ use overlay_api::{
     types::{Attachment, EndpointAdd, PortPublish},
 };
 use overlay_host::{
-    netlink::{
-        device_index,
-        veth::{Created, VethError, VethSpec, may_autoconfigure},
-    },
+    netlink::veth::{Created, VethError, VethSpec, may_autoconfigure},
     netns::no_autoconf_via_helper,
 };
 use overlay_model::{
     cluster::{EndpointId, EndpointRequest},
     problem::{ProblemCode, Setup},
-    tables::Ifindex,
+    tables::{Hook, Ifindex, Program},
 };
 
-use super::Agent;
+use super::{Agent, Update};
 use crate::{
-    agent::{
-        endpoints::{Binding, host},
-        firewall::ports,
-    },
+    agent::{endpoints::host, firewall::ports},
     engine::{LocalAllocator, request},
 };
 
@@ -58,6 +52,11 @@ impl Agent {
         id: &EndpointId,
         add: &EndpointAdd,
     ) -> ApiResult<VethSpec> {
+        if add.host
+            && let Ok(network) = self.state.network(id.network())
+        {
+            self.endpoints.check_host_can_join(network, &self.state, &*self.host)?;
+        }
         self.endpoints.begin_attach(id, add, &self.state, &self.health)
     }
 
@@ -68,25 +67,44 @@ impl Agent {
         add: &EndpointAdd,
         spec: VethSpec,
         created: ApiResult<Created>,
-    ) -> ApiResult<()> {
+    ) -> ApiResult<Ifindex> {
         self.endpoints.end_attach(id);
-        let ifindex = created?.host_ifindex;
-        let result = self.endpoints.install(id, add, spec, ifindex, &mut self.state, &mut self.reconciler);
-        if result.is_err()
-            && let Err(error) = self.remove_device(id, ifindex).await
+        let created = created?;
+        if let Err(error) =
+            self.endpoints.install(id, add, spec, created, &mut self.state, &mut self.reconciler)
         {
+            self.undo_attach(id, created.host_ifindex).await;
+            return Err(error);
+        }
+        self.update(Update::Bindings).await;
+        // The container is about to start, and to send its first query.
+        if self.endpoints.bindings().get(id).is_some_and(|binding| binding.podman_id().is_some()) {
+            self.dns.redirects.sync(&self.state, self.endpoints.bindings()).await;
+        }
+        Ok(created.host_ifindex)
+    }
+
+    /// Deletes a new device pair unless it has its port and its program. The failure of another entry does not matter.
+    pub(in crate::agent) async fn check_attached(&mut self, id: &EndpointId, port: Ifindex) -> ApiResult<()> {
+        let installed = self.reconciler.installed();
+        if installed.ports.contains_key(&port)
+            && installed.hooks.contains(&Hook { program: Program::FromContainer, ifindex: port })
+        {
+            return Ok(());
+        }
+        let missing = || format!("endpoint {id} is not among the desired ports; see `overlay status`");
+        let reason = self.reconciler.error().map_or_else(missing, str::to_owned);
+        if self.state.bound(id) == Some(port) {
+            self.undo_attach(id, port).await;
+        }
+        Err(ApiError::failed(reason))
+    }
+
+    async fn undo_attach(&mut self, id: &EndpointId, ifindex: Ifindex) {
+        if let Err(error) = self.remove_device(id, ifindex).await {
             tracing::warn!(%ifindex, %error, "cannot delete a veth");
         }
-        self.dns.changed.notify_one();
-        // Before the container starts and sends its first query.
-        if self.endpoints.bindings().get(id).is_some_and(|binding| binding.podman_id().is_some()) {
-            self.sync_dns_redirects().await;
-        }
-        // Its address may have been that of an exempt container.
-        if self.firewall.has_deny_rules() {
-            self.sync_firewall().await;
-        }
-        result
+        self.settle().await;
     }
 
     /// Announces a port's carrier, and turns IPv6 address autoconfiguration off behind it if that is needed.
@@ -113,19 +131,29 @@ impl Agent {
     /// Whether autoconfiguration must be turned off late, because the container's runtime has moved the interface itself.
     /// Only a cluster file can allow router advertisements.
     fn disables_autoconf(&self, id: &EndpointId) -> bool {
-        let cluster = self.state.cluster().filter(|_| self.state.setup() == Setup::File);
         let is_moved =
             self.endpoints.bindings().get(id).is_some_and(|binding| binding.netns_path().is_none());
-        let endpoint = cluster.and_then(|cluster| cluster.endpoints.get(id)).filter(|_| is_moved);
-        endpoint
-            .is_some_and(|endpoint| !may_autoconfigure(endpoint.mac, endpoint.allowed_ips.iter().copied()))
+        let endpoint = self.state.cluster().and_then(|cluster| cluster.endpoints.get(id));
+        is_moved
+            && self.state.setup() == Setup::File
+            && endpoint.is_some_and(|endpoint| {
+                !may_autoconfigure(endpoint.mac, endpoint.allowed_ips.iter().copied())
+            })
     }
 
-    async fn remove_device(&mut self, id: &EndpointId, ifindex: Ifindex) -> Result<(), VethError> {
+    pub(super) async fn remove_device(&mut self, id: &EndpointId, ifindex: Ifindex) -> Result<(), VethError> {
         let result =
-            self.endpoints.remove(id, ifindex, &mut self.state, &mut self.reconciler, &self.host).await;
-        self.release_ports(id).await;
+            self.endpoints.remove(id, ifindex, &mut self.state, &mut self.reconciler, &*self.host).await;
+        self.device_removed(id);
         result
+    }
+
+    pub(super) fn device_removed(&mut self, id: &EndpointId) {
+        // The next container may request its ports, or get its address.
+        if self.firewall.ports_mut().has_any(id) {
+            self.firewall.invalidate();
+        }
+        self.notify(Update::Bindings);
     }
 
     /// Unbinds a container and deletes its devices.
@@ -179,32 +207,7 @@ impl Agent {
         }
     }
 
-    /// Deletes the devices of endpoints that the cluster no longer assigns to this node. A container keeps its device
-    /// if its endpoint was lost instead.
-    pub(super) async fn remove_orphans(&mut self) {
-        let orphans: Vec<_> = self.state.orphans().map(|(id, ifindex)| (id.clone(), ifindex)).collect();
-        let mut lost = Vec::new();
-        for (id, ifindex) in orphans {
-            if self.engine.publishes(&id).await {
-                // The endpoint is quarantined: it gets no traffic now, but may take effect again.
-                continue;
-            }
-            if self.recovery.is_enabled() && !self.endpoints.bindings().get(&id).is_some_and(Binding::is_host)
-            {
-                lost.push(id);
-                continue;
-            }
-            tracing::warn!(endpoint = %id, "not in the cluster any more; its interface is removed");
-            if let Err(error) = self.remove_device(&id, ifindex).await {
-                tracing::warn!(%ifindex, %error, "cannot delete a veth");
-            }
-        }
-        let problem = self.recovery.problem(&lost, |device| device_index(device).is_some());
-        self.health.update(ProblemCode::EndpointLost, problem);
-    }
-
-    /// Removes unused host endpoints, and updates what depends on the host's interfaces. `error` is the first failure
-    /// to create a missing one.
+    /// Removes unused host endpoints. `error` is the first failure to create a missing one.
     pub(in crate::agent) async fn sync_host_endpoints(&mut self, error: Option<String>) {
         if self.recovery.is_enabled() {
             self.endpoints.restrict_host_endpoints(&self.state);
@@ -214,12 +217,7 @@ impl Agent {
                 self.engine.release_endpoint(&id).await;
             }
         }
-        // The host leaves a deleted network once the engine knows of the deletion.
-        self.remove_orphans().await;
-        self.sync_firewall().await;
-        if !self.host_routes.is_synced() || self.engine.capabilities().pod_network.is_none() {
-            self.sync_host_routes().await;
-        }
+        self.settle().await;
         self.health.set(ProblemCode::Host, error);
     }
 
@@ -242,12 +240,17 @@ impl Agent {
         let saved = allocated.and_then(|ports| self.endpoints.set_ports(id, ports));
         self.announce_host_ports().await;
         // Runs after a failure too, to reacquire the previous ports.
-        self.ensure_firewall().await;
+        self.firewall.invalidate();
+        self.update(Update::Bindings).await;
         let previous = saved?;
-        let problem = self.health.problem(ProblemCode::Firewall).filter(|_| !ports.is_empty());
+        if ports.is_empty() {
+            return Ok(());
+        }
+        let problem = self.health.problem(ProblemCode::Firewall);
         let Some(reason) = problem.map(|problem| problem.message.clone()) else { return Ok(()) };
         let _reported_by_audit = self.endpoints.set_ports(id, previous);
-        self.ensure_firewall().await;
+        self.firewall.invalidate();
+        self.update(Update::Bindings).await;
         Err(ApiError::failed(reason))
     }
 }

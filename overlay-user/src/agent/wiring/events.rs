@@ -8,7 +8,7 @@ use overlay_model::{
     tables::{Ifindex, event::Event, state::State},
 };
 
-use super::Agent;
+use super::{Agent, Update};
 use crate::agent::{endpoints::announce_moves, multicast};
 
 impl Agent {
@@ -25,6 +25,7 @@ impl Agent {
         for event in self.engine.changes().await {
             self.handle_event(event).await;
         }
+        self.settle().await;
     }
 
     async fn handle_event(&mut self, event: Event) {
@@ -32,36 +33,30 @@ impl Agent {
         log(&event, &self.state);
         self.health.record_event(self.state.cluster(), &event);
         let moved = self.endpoints.find_moves(&event, &self.state);
-        let affects_host = self.engine.capabilities().pod_network.is_some()
-            && !matches!(event, Event::Endpoints(_) | Event::Policies(_) | Event::Pods(_));
-        let has_policies = matches!(&event, Event::Cluster(cluster) if !cluster.policies.is_empty());
-        let is_local = matches!(&event, Event::Endpoints(changes) if changes.keys().any(|id| self.state.bound(id).is_some()));
-        self.apply_event(event, is_local).await;
-        if has_policies {
-            self.find_bypasses().await;
+        let update = self.update_of(&event);
+        if update == Update::Cluster {
+            self.replace_cluster(event).await;
+        } else {
+            let _retried_by_audit = self.reconciler.apply(&mut self.state, event);
         }
-        if affects_host || self.engine.capabilities().pod_network.is_none() {
-            self.sync_host_routes().await;
-        }
-        if affects_host
-            || has_policies && self.firewall.is_applied()
-            || is_local && self.firewall.has_deny_rules()
-        {
-            self.sync_firewall().await;
-        }
-        announce_moves(&moved, &self.state, &mut self.reconciler.datapath);
-        self.dns.changed.notify_one();
+        self.update(update).await;
+        announce_moves(&moved, &self.state, &mut *self.reconciler.datapath);
     }
 
-    /// Changes of endpoints, services, policies and pods update only their own entries. Anything else causes a full sync.
-    async fn apply_event(&mut self, event: Event, is_local: bool) {
-        if matches!(event, Event::Endpoints(_) | Event::Services(_) | Event::Policies(_) | Event::Pods(_)) {
-            let _retried_by_audit = self.reconciler.apply(&mut self.state, event);
-            if is_local {
-                self.remove_orphans().await;
+    fn update_of(&self, event: &Event) -> Update {
+        match event {
+            Event::Endpoints(changes) if changes.keys().any(|id| self.state.bound(id).is_some()) => {
+                Update::LocalEndpoints
             }
-            return;
+            Event::Endpoints(_) | Event::Pods(_) => Update::RemoteEndpoints,
+            Event::Services(_) => Update::Services,
+            Event::Policies(_) => Update::Policies,
+            Event::PortUp { .. } | Event::PortDown { .. } => Update::Bindings,
+            Event::Cluster(_) | Event::SourceFailed(_) | Event::Underlay(_) => Update::Cluster,
         }
+    }
+
+    async fn replace_cluster(&mut self, event: Event) {
         let is_first = self.state.cluster().is_none() && matches!(event, Event::Cluster(_));
         self.state.apply(event);
         if is_first || self.recovery.is_pending() {
@@ -72,61 +67,30 @@ impl Agent {
                 Err(error) => tracing::warn!(%error, "cannot list the network devices"),
             }
         }
-        self.remove_orphans().await;
-        self.read_underlay().await;
-        self.ensure_dns_device().await;
-        self.sync().await;
-        // A node may die and return between two audits.
-        self.record_nodes().await;
     }
 
     /// Handles a netlink notification.
     pub(in crate::agent) async fn host_changed(&mut self, change: Change) {
         match change {
-            Change::Underlay { rerouted } => {
-                if rerouted {
-                    self.routes_changed();
-                }
-                self.underlay_changed().await;
-            }
-            Change::LinkGone(gone) => {
-                self.forget_devices(|ifindex| ifindex == gone).await;
-                self.underlay_changed().await;
-            }
-            Change::Carrier(ifindex) => self.carrier_changed(ifindex).await,
+            Change::Underlay { rerouted: false } => {}
+            Change::Underlay { rerouted: true } => self.routes_changed(),
+            Change::LinkGone(gone) => self.forget_devices(|ifindex| ifindex == gone).await,
+            Change::Carrier(ifindex) => return self.carrier_changed(ifindex).await,
             Change::Lost => {
                 self.routes_changed();
                 match self.host.links().await {
                     Ok(links) => self.forget_devices(|ifindex| !links.contains_key(&ifindex)).await,
                     Err(error) => tracing::warn!(%error, "cannot list the network devices"),
                 }
-                self.read_underlay().await;
-                self.sync().await;
+                self.notify(Update::Node);
             }
         }
+        self.update(Update::Netlink).await;
     }
 
     fn routes_changed(&mut self) {
         self.host.clear_route_cache();
         self.underlay.has_new_routes = true;
-        if self.dns.is_active() {
-            // Podman may have a new bridge.
-            self.dns.changed.notify_one();
-        }
-    }
-
-    /// Announces the carrier of every port, which may have changed without a notification.
-    pub(super) async fn announce_carriers(&self) {
-        if self.recovery.is_enabled()
-            && let Some(membership) = self.engine.membership()
-            && let Ok(links) = self.host.links().await
-        {
-            for (id, link) in
-                self.state.bindings().filter_map(|(id, ifindex)| Some((id, links.get(&ifindex)?)))
-            {
-                membership.announce_carrier(id, link.operational).await;
-            }
-        }
     }
 
     /// Removes the endpoints whose devices are gone.
@@ -136,7 +100,7 @@ impl Agent {
         for id in &gone {
             tracing::warn!(endpoint = %id, "its container is gone");
             self.endpoints.forget(id, &mut self.state, &mut self.reconciler);
-            self.release_ports(id).await;
+            self.device_removed(id);
             self.engine.release_endpoint(id).await;
         }
     }

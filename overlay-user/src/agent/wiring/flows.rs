@@ -6,11 +6,11 @@ use std::{
 };
 
 use overlay_bpf::PacketEvent;
-use overlay_host::{firewall::DroppedPacket, netlink::device_index};
+use overlay_host::firewall::DroppedPacket;
 use overlay_model::cluster::EndpointId;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::Agent;
+use super::{Agent, Update};
 use crate::agent::{endpoints::Binding, flows};
 
 impl Agent {
@@ -18,14 +18,19 @@ impl Agent {
     pub(in crate::agent) fn add_events(&mut self, events: &[PacketEvent]) -> Duration {
         let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let (start, table) = (cpu_time(), self.reconciler.datapath.connections());
-        self.flows.add(events, &self.state, self.reconciler.installed(), &table);
+        if let Some(table) = &table {
+            self.flows.add(events, &self.state, self.reconciler.installed(), table);
+        }
         cpu_time().saturating_sub(start)
     }
 
     /// Like `add_events`, for the packets that our nftables rules have dropped.
     pub(in crate::agent) fn add_firewall_drops(&mut self, packets: &[DroppedPacket]) -> Duration {
         let interface = |(id, binding): (&EndpointId, &Binding)| {
-            Some((device_index(&binding.ifname)?, self.state.cluster()?.networks.get(id.network())?.vni))
+            Some((
+                self.host.device_index(&binding.ifname)?,
+                self.state.cluster()?.networks.get(id.network())?.vni,
+            ))
         };
         let vnis: BTreeMap<_, _> = self.endpoints.bindings().of_host().filter_map(interface).collect();
         let device = |packet: &DroppedPacket| {
@@ -37,9 +42,9 @@ impl Agent {
     }
 
     /// Makes the ports track their connections for as long as the recording lasts.
-    pub(in crate::agent) async fn sync_recording(&mut self) {
+    pub(in crate::agent) fn sync_recording(&mut self) {
         if self.state.set_recording(self.flows.check_recording(Instant::now())) {
-            self.sync().await;
+            self.notify(Update::Node);
         }
     }
 }

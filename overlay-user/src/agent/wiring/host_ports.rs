@@ -1,7 +1,7 @@
 //! Who has the ports of this host. The other nodes need to know, because they translate their containers' connections.
 
 use overlay_model::{
-    cluster::{Endpoint, EndpointId, PortRanges},
+    cluster::{Endpoint, PortRanges},
     problem::Problem,
 };
 
@@ -25,24 +25,6 @@ impl Agent {
                 membership.announce_host_ports(&endpoint.id(), ports).await;
             }
         }
-    }
-
-    /// Stops forwarding to an endpoint that was unbound. The next container may request its ports, or get its address.
-    pub(super) async fn release_ports(&mut self, id: &EndpointId) {
-        if self.firewall.ports_mut().has_any(id) {
-            self.ensure_firewall().await;
-        }
-    }
-
-    /// Records and announces the published ports that another owner has here. Returns whether they changed.
-    pub(super) async fn update_taken_ports(&mut self) -> bool {
-        let ports = self.firewall.ports_mut().taken();
-        if let Some(membership) = self.engine.membership()
-            && self.state.own_node().is_some_and(|node| node.taken_ports != ports)
-        {
-            membership.announce_taken_ports(ports.clone()).await;
-        }
-        self.state.set_taken_ports(ports)
     }
 
     /// A note on what the other nodes do not know.

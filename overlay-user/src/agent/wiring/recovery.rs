@@ -21,7 +21,7 @@ impl Agent {
             }
         }
         self.read_own_changes().await;
-        self.endpoints.restore(&mut self.state, &self.host).await
+        self.endpoints.restore(&mut self.state, &*self.host).await
     }
 
     /// Releases the endpoints whose containers exited while no agent was running. The host keeps its addresses, so that

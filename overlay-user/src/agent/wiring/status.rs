@@ -1,31 +1,27 @@
 //! Combines the health of all parts into the node's status and readiness.
 
-use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr};
+use std::{net::IpAddr, time::Duration};
 
 use overlay_api::{
     server::{ApiError, ApiResult},
     types::{self, Counts, Health, NodeInfo, Program, SourceStatus, Status, StatusNode},
 };
-use overlay_bpf::ABI_VERSION;
-use overlay_model::{
-    datapath::Datapath as _,
-    problem::{Problem, ProblemCode, Setup, Severity},
-    tables::policy::counters,
-};
+use overlay_bpf::{ABI_VERSION, Bpf};
+use overlay_model::problem::{Problem, ProblemCode, Setup, Severity};
 
 use super::Agent;
 use crate::{
-    agent::{
-        dns,
-        health::{conflict_problem, is_managed},
-        report,
-    },
-    engine::{Member, members},
+    agent::{dns, report},
+    engine::Member,
 };
 
-/// Whether a note of the Docker driver degrades the node.
-fn is_problem(note: &types::Problem) -> bool {
-    note.code == ProblemCode::PolicyRefused.as_str()
+/// A change that has waited for longer is a problem.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// The problem that a report of the Docker driver stands for, unless its code is that of a note.
+fn as_problem(report: &types::Problem) -> Option<Problem> {
+    let code = ProblemCode::ALL.into_iter().find(|code| code.as_str() == report.code)?;
+    (code.severity() != Severity::Note).then(|| Problem::new(code, &report.message).with_fix(&report.fix))
 }
 
 impl Agent {
@@ -34,7 +30,7 @@ impl Agent {
         self.encryption.observe(&self.state, self.underlay.probes());
         self.encryption.recheck_unreachable(&self.state, &mut self.health);
         let programs = self.reconciler.datapath.programs()?;
-        let connections = self.reconciler.datapath.connections().usage()?;
+        let connections = self.reconciler.datapath.usage()?;
         self.check_usage(connections);
         let problems = self.problems();
         let state = &self.state;
@@ -64,7 +60,7 @@ impl Agent {
                 .health
                 .notes()
                 .iter()
-                .filter(|note| !is_problem(note))
+                .filter(|note| as_problem(note).is_none())
                 .cloned()
                 .chain(own_notes)
                 .collect(),
@@ -77,7 +73,7 @@ impl Agent {
                     hook: program.hook,
                 })
                 .collect(),
-            forwarded: self.reconciler.datapath.counters()?,
+            forwarded: self.reconciler.datapath.bpf_mut().map(Bpf::counters).transpose()?.unwrap_or_default(),
             audit: self.reconciler.findings.report(),
             source: SourceStatus {
                 engine: self.engine.name().into(),
@@ -88,7 +84,8 @@ impl Agent {
                 column: error.and_then(|error| error.column),
             },
             gossip: None,
-            connections: Some(connections.into()),
+            connections: connections.map(Into::into),
+            waiting_ms: self.schedule.oldest().map_or(0, |(_, waited)| (waited.as_millis() as u64).max(1)),
             counts: Counts {
                 nodes: cluster.map_or(0, |cluster| cluster.nodes.len()),
                 networks: cluster.map_or(0, |cluster| cluster.networks.len()),
@@ -116,11 +113,19 @@ impl Agent {
         let mut problems = self.state.problems();
         problems.extend(self.engine.problems());
         problems.extend_from_slice(self.health.problems());
-        let reported = self.health.notes().iter().filter(|note| is_problem(note));
-        problems.extend(
-            reported.map(|note| Problem::new(ProblemCode::PolicyRefused, &note.message).with_fix(&note.fix)),
-        );
+        problems.extend(self.health.notes().iter().filter_map(as_problem));
         problems.extend(self.reconciler.error().map(|error| Problem::new(ProblemCode::Datapath, error)));
+        problems.extend(
+            self.health.tasks.failures().map(|message| Problem::new(ProblemCode::TaskFailed, message)),
+        );
+        // Any other problem says more about the cause.
+        if problems.is_empty()
+            && let Some((part, waited)) = self.schedule.oldest()
+            && waited > MAX_WAIT
+        {
+            let message = format!("a change of {part} has waited for {} s", waited.as_secs());
+            problems.push(Problem::new(ProblemCode::FallingBehind, message));
+        }
         problems.into_iter().map(|problem| self.state.setup().adapt(problem)).collect()
     }
 
@@ -155,37 +160,6 @@ impl Agent {
             }
             _ => self.underlay.blocked_problem(&[(vtep, name)], state, &*self.engine).await,
         }
-    }
-
-    /// Records the results of the engine's health checks.
-    pub(in crate::agent) async fn check_engine(&mut self) {
-        let Some(membership) = self.engine.membership() else { return };
-        for (code, problem) in membership.check_health().await {
-            self.health.update(code, problem);
-        }
-    }
-
-    /// Reports a process that keeps undoing the audit's repairs.
-    pub(super) fn check_device_conflicts(&mut self) {
-        let conflicts = self.reconciler.findings.conflicts(is_managed);
-        self.health.update(ProblemCode::DeviceConflict, conflict_problem(&conflicts));
-    }
-
-    /// Deletes the counters of the rules that no policy has any more.
-    pub(super) fn remove_rule_hits(&mut self) {
-        let Some(cluster) = self.state.cluster() else { return };
-        let all =
-            || cluster.policies.iter().flat_map(|(name, policy)| counters(name, policy)).map(|(.., id)| id);
-        let known = LazyCell::new(|| all().collect::<BTreeSet<_>>());
-        if let Err(error) = self.reconciler.datapath.retain_rule_hits(|counter| known.contains(&counter)) {
-            tracing::warn!(%error, "cannot delete the counters of former policy rules");
-        }
-    }
-
-    /// Adds changed node states to the history.
-    pub(super) async fn record_nodes(&mut self) {
-        let members = members(&*self.engine).await;
-        self.health.record_nodes(&self.nodes(&members));
     }
 
     /// The nodes of the cluster, merged with the engine's members.

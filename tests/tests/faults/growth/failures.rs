@@ -35,7 +35,6 @@ fn overfill(lab: &Lab) -> u32 {
 fn wait_for_problem(host: &Host, words: &[&str]) -> Value {
     let mut status = Value::Null;
     wait_for(&format!("a problem with {words:?}"), TIMEOUT, || {
-        // On a busy machine a growth can take longer than the command waits.
         status = host.status().unwrap_or_default();
         status["problems"].as_array().into_iter().flatten().any(|problem| {
             let message = problem["message"].as_str().expect("text");

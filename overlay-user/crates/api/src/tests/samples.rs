@@ -178,6 +178,7 @@ pub(super) fn status() -> Status {
             limits: BTreeMap::from([("nodes".to_owned(), 512)]),
             counters: BTreeMap::from([("received".to_owned(), 9)]),
         }),
+        waiting_ms: 0,
         connections: Some(super::connections::USAGE),
         counts: Counts::default(),
         version: "0".into(),

@@ -291,7 +291,7 @@ mod tests {
         let at = NodePort { port: 7950, protocol: Protocol::Udp };
         let busy = Interface {
             blocked_port: Some(4789),
-            no_transit: vec![NoTransit::read(crate::forwarding::Family::V4).expect("read")],
+            no_transit: vec![NoTransit::new(crate::forwarding::Family::V4)],
             closed_bridges: vec!["docker0".into()],
             closed_ports: Some(vec![at]),
             deny_exemptions: Some(DenyExemptions::default()),

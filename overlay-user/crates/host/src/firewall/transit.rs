@@ -27,6 +27,11 @@ pub struct NoTransit {
 }
 
 impl NoTransit {
+    /// The restriction for a host without exceptions.
+    pub const fn new(family: Family) -> Self {
+        Self { family, forwarding_devices: Vec::new(), bridges: Vec::new() }
+    }
+
     /// Reads the host's exceptions.
     pub fn read(family: Family) -> io::Result<Self> {
         Ok(Self { family, forwarding_devices: family.forwarding_devices(), bridges: bridge_names()? })

@@ -8,10 +8,12 @@ use std::{
 
 use overlay_host::{
     firewall::Translation,
-    host_ports::{Holder, Inode, Sockets, reserve},
+    host_ports::{Holder, Inode, Sockets},
 };
 use overlay_model::cluster::{EndpointId, NodePort, Protocol, ServiceId};
 use rustix::io::Errno;
+
+use crate::agent::edge::Reserve;
 
 /// The target of a host port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +82,7 @@ impl Slot {
 
     /// Binds the slot. Returns `None` if its current user is not reachable from outside, which is no
     /// conflict.
-    fn hold(&self, sockets: &mut Option<Sockets>) -> Result<Option<OwnedFd>, Conflict> {
+    fn hold(&self, reserve: Reserve, sockets: &mut Option<Sockets>) -> Result<Option<OwnedFd>, Conflict> {
         let at = SocketAddr::new(self.ip, self.port);
         match reserve(self.protocol, at) {
             Ok(socket) => Ok(socket),
@@ -103,14 +105,19 @@ struct Owner {
 }
 
 /// The owner of each forwarded slot.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::agent::firewall) struct PortTable {
     owners: BTreeMap<Slot, Owner>,
     /// A cache of the other processes' sockets.
     sockets: Option<Sockets>,
+    reserve: Reserve,
 }
 
 impl PortTable {
+    pub(super) const fn new(reserve: Reserve) -> Self {
+        Self { owners: BTreeMap::new(), sockets: None, reserve }
+    }
+
     /// Whether a port is forwarded to its destination.
     pub(in crate::agent::firewall) fn is_forwarded(&self, port: &HostPort) -> bool {
         port.slots().any(|slot| self.owners.get(&slot).is_some_and(|owner| owner.to == port.to))
@@ -142,14 +149,14 @@ impl PortTable {
             let wildcard =
                 port.slots().find(|all| all.ip.is_unspecified() && *all != slot && all.overlaps(&slot));
             let Some(wildcard) = wildcard else {
-                taken.push((slot, slot.hold(&mut self.sockets)?));
+                taken.push((slot, slot.hold(self.reserve, &mut self.sockets)?));
                 continue;
             };
             // The wildcard's socket reserves this address too. It has none if a process listens on loopback.
             if !has_socket(&wildcard)
                 && !taken.iter().any(|(slot, socket)| *slot == wildcard && socket.is_some())
             {
-                slot.hold(&mut self.sockets)?;
+                slot.hold(self.reserve, &mut self.sockets)?;
             }
             taken.push((slot, None));
         }
@@ -191,6 +198,8 @@ impl PortTable {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
+
+    use overlay_host::host_ports::reserve;
 
     use super::*;
 
@@ -235,7 +244,7 @@ mod tests {
         let other = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).expect("bound");
         let number = other.local_addr().expect("an address").port();
         let desired = port(number, web(), None);
-        let mut ports = PortTable::default();
+        let mut ports = PortTable::new(reserve);
         let refused = ports.take(&desired).expect_err("in use");
         assert!(matches!(refused, Conflict::Listener(Some(_))), "{refused:?}");
         assert!(ports.owners.is_empty(), "no family stays bound");
@@ -256,7 +265,7 @@ mod tests {
         drop(free);
         let (to_service, to_web) =
             (port(number, service(), None), port(number, web(), Some(Ipv4Addr::LOCALHOST.into())));
-        let mut ports = PortTable::default();
+        let mut ports = PortTable::new(reserve);
         ports.take(&to_service).expect("free");
         assert_eq!(ports.take(&to_web), Err(Conflict::Forwarded(service())));
         ports.retain([].into_iter());
@@ -269,7 +278,7 @@ mod tests {
     fn a_loopback_listener_is_no_conflict() {
         let local = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
         let desired = port(local.local_addr().expect("an address").port(), service(), None);
-        let mut ports = PortTable::default();
+        let mut ports = PortTable::new(reserve);
         ports.take(&desired).expect("free for others");
         assert!(ports.is_forwarded(&desired));
         drop(local);

@@ -6,25 +6,26 @@ use std::{
     time::Duration,
 };
 
-use overlay_util::words::list;
 use tokio::time::{Instant, sleep};
+
+use crate::words::list;
 
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// A restarted task counts as working once it has not failed for this long.
 const PROBATION: Duration = Duration::from_mins(1);
 
 /// The supervisor, which has the time of each task's last failure.
-#[derive(Clone, Default)]
-pub(in crate::agent) struct Tasks(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
+#[derive(Clone, Debug, Default)]
+pub struct Tasks(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 
 impl Tasks {
     /// Runs a task with a copy of `input`, and again after each error or panic. A task that returns `Ok` has no work on this node.
-    pub(in crate::agent) fn spawn<I, F>(&self, name: &'static str, input: &I, run: fn(I) -> F)
+    pub fn spawn<I, F>(&self, name: &'static str, input: &I, run: impl Fn(I) -> F + Send + 'static)
     where
         I: Clone + Send + 'static,
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
-        let (failures, input) = (Arc::clone(&self.0), input.clone());
+        let (tasks, input) = (self.clone(), input.clone());
         tokio::spawn(async move {
             loop {
                 let task = tokio::spawn(run(input.clone()));
@@ -35,14 +36,34 @@ impl Tasks {
                     Ok(Ok(())) | Err(_) => return,
                 };
                 tracing::error!(task = name, error, "a task has failed; restarting it");
-                failures.lock().unwrap_or_else(PoisonError::into_inner).insert(name, Instant::now());
+                tasks.record_failure(name);
                 sleep(RESTART_DELAY).await;
             }
         });
     }
 
+    /// Like `spawn`, for a task that only a panic makes fail.
+    pub fn spawn_infallible<I, F>(&self, name: &'static str, input: &I, run: fn(I) -> F)
+    where
+        I: Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.spawn(name, input, move |input| {
+            let task = run(input);
+            async {
+                task.await;
+                Ok(())
+            }
+        });
+    }
+
+    /// Records the failure of work that its caller repeats.
+    pub fn record_failure(&self, name: &'static str) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name, Instant::now());
+    }
+
     /// Describes the recent failures, if there are any.
-    pub(super) fn failures(&self) -> Option<String> {
+    pub fn failures(&self) -> Option<String> {
         let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         failures.retain(|_, at| at.elapsed() < PROBATION);
         if failures.is_empty() {

@@ -1,0 +1,54 @@
+//! The part for the host's routes.
+
+use async_trait::async_trait;
+use overlay_model::problem::ProblemCode;
+
+use super::{
+    Agent,
+    part::{Due, Part, Update},
+};
+
+/// Keeps the routes to pods, VIPs, aliases and endpoints.
+pub(super) struct Routes;
+
+#[async_trait]
+impl Part for Routes {
+    fn name(&self) -> &'static str {
+        "the host's routes"
+    }
+
+    fn observe(&self, update: Update, agent: &mut Agent) -> Due {
+        // The routes of a pod network grow with the cluster, and none leads to a single pod.
+        let may_wait = agent.engine.capabilities().pod_network.is_some()
+            && agent.host_routes.is_synced()
+            && !matches!(update, Update::Cluster | Update::Services | Update::Node);
+        if may_wait {
+            Due::Soon.when(update == Update::Bindings)
+        } else {
+            Due::Now.when(update.changes_state())
+        }
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        let Agent { host_routes, state, endpoints, host, health, engine, .. } = agent;
+        host_routes.update_aliases(state);
+        match engine.capabilities().pod_network {
+            Some(network) => {
+                host_routes.sync_pods(network, state, endpoints.bindings(), &**host, health).await
+            }
+            None => host_routes.sync_endpoints(state, endpoints.bindings(), &**host, health).await,
+        }
+    }
+
+    async fn audit(&self, agent: &mut Agent) {
+        agent.host_routes.audit(&*agent.host, &mut agent.reconciler.findings, &agent.health).await;
+        self.sync(agent).await;
+        if let Some(table) = agent.reconciler.datapath.connections() {
+            agent.host_routes.scan_retired(table);
+        }
+    }
+
+    fn is_behind(&self, agent: &Agent) -> bool {
+        agent.health.problem(ProblemCode::HostRoute).is_some()
+    }
+}

@@ -1,0 +1,48 @@
+//! The part for the maps and links.
+
+use async_trait::async_trait;
+
+use super::{
+    Agent,
+    part::{Due, Part, Update},
+};
+
+/// Writes all tables. A change of only endpoints, services or policies is written with its event instead.
+pub(super) struct Tables;
+
+#[async_trait]
+impl Part for Tables {
+    fn name(&self) -> &'static str {
+        "the maps"
+    }
+
+    fn observe(&self, update: Update, agent: &mut Agent) -> Due {
+        // A step that has failed may succeed on a changed host.
+        let may_succeed = update == Update::Netlink && agent.reconciler.error().is_some();
+        Due::Now.when(may_succeed || matches!(update, Update::Cluster | Update::Node | Update::Loaded))
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        finish_load(agent);
+        if let Some(desired) = agent.state.tables() {
+            let _retried_by_audit = agent.reconciler.sync(&desired);
+        }
+        agent.notify(Update::Tables);
+    }
+
+    async fn audit(&self, agent: &mut Agent) {
+        finish_load(agent);
+        let _kept_for_status = agent.reconciler.audit(|| agent.state.tables());
+        agent.sync_recording();
+    }
+
+    fn is_behind(&self, agent: &Agent) -> bool {
+        !agent.reconciler.is_current()
+    }
+}
+
+fn finish_load(agent: &mut Agent) {
+    if let Some(bpf) = agent.reconciler.datapath.bpf_mut() {
+        bpf.finish_load();
+    }
+}
