@@ -26,6 +26,7 @@ mod deny;
 mod drops;
 mod forward_rules;
 mod forward_stats;
+mod legacy;
 mod marks;
 mod mesh;
 mod nat;
@@ -48,6 +49,7 @@ pub use self::{
     drops::{DropLog, DroppedPacket, drop_counts},
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
     forward_stats::{ForwardStats, Traffic, forward_stats},
+    legacy::Legacy,
     mesh::RestrictedPort,
     others::{OtherFirewall, drops_input, other_firewalls},
     standby::Standby,

@@ -1,10 +1,11 @@
 //! Identifies the host's other firewalls.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use super::{
+    Legacy,
     attributes::Attributes,
     batch::{self, ChainId},
 };
@@ -48,18 +49,15 @@ pub fn drops_input() -> BTreeSet<String> {
             }
         }
     }
-    let legacy = fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
-    found.extend(legacy.lines().filter(|table| *table == "filter").map(|_| "iptables-legacy".to_owned()));
+    let filtering = Legacy::BOTH.into_iter().filter(|legacy| legacy.has_filter());
+    found.extend(filtering.map(|legacy| legacy.name().to_owned()));
     found
 }
 
 /// The firewalls for one address family. A packet must pass all of them.
 pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
-    let (family, keyword, legacy) = if is_v4 {
-        (NetfilterProtoFamily::IPv4, "ip", "ip_tables_names")
-    } else {
-        (NetfilterProtoFamily::IPv6, "ip6", "ip6_tables_names")
-    };
+    let (family, keyword) =
+        if is_v4 { (NetfilterProtoFamily::IPv4, "ip") } else { (NetfilterProtoFamily::IPv6, "ip6") };
     let mut found = BTreeSet::new();
     for (family, keyword) in [(family, keyword), (NetfilterProtoFamily::Inet, "inet")] {
         let chains = batch::chains(family).unwrap_or_default();
@@ -87,7 +85,6 @@ pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
             });
         }
     }
-    let tables = fs::read_to_string(format!("/proc/thread-self/net/{legacy}")).unwrap_or_default();
-    found.extend(tables.lines().any(|name| name == "filter").then_some(OtherFirewall::IptablesLegacy));
+    found.extend(Legacy::of(is_v4).has_filter().then_some(OtherFirewall::IptablesLegacy));
     found
 }

@@ -1,8 +1,9 @@
 //! iptables-legacy. The kernel takes only whole tables, so this runs the host's program, as Docker does.
 
-use std::{fs, io};
+use std::io;
 
 use super::{DOCKER, DOCKER_USER, Forward, ForwardRules, Kind, Own, Placement, programs::run};
+use crate::firewall::Legacy;
 
 const COMMENT: &str = ForwardRules::LikeDocker.comment();
 /// How long to wait for the lock of iptables, in seconds.
@@ -10,26 +11,14 @@ const WAIT: [&str; 2] = ["--wait", "5"];
 
 /// Makes both families accept the forwarded traffic of exactly these devices.
 pub(super) fn sync(devices: &[&str]) -> io::Result<()> {
-    for family in ["ip", "ip6"] {
-        // Listing a table would create it.
-        let tables = fs::read_to_string(format!("/proc/thread-self/net/{family}_tables_names"));
-        if !tables.unwrap_or_default().lines().any(|name| name == "filter") {
-            continue;
-        }
-        let program = program(family)?;
-        let iptables = |arguments: &[&str]| run(&program, &[&WAIT, arguments].concat());
+    for legacy in Legacy::BOTH.into_iter().filter(|legacy| legacy.has_filter()) {
+        let program = legacy.program()?;
+        let iptables = |arguments: &[&str]| run(program, &[&WAIT, arguments].concat());
         for command in changes(&iptables(&["--list-rules"])?, devices) {
             iptables(&command.iter().map(String::as_str).collect::<Vec<_>>())?;
         }
     }
     Ok(())
-}
-
-/// A host without iptables-nft has the program under its plain name.
-fn program(family: &str) -> io::Result<String> {
-    let is_legacy = |name: &String| run(name, &["--version"]).is_ok_and(|text| !text.contains("nf_tables"));
-    let found = [format!("{family}tables-legacy"), format!("{family}tables")].into_iter().find(is_legacy);
-    found.ok_or_else(|| io::Error::other(format!("{family}tables-legacy is not installed")))
 }
 
 /// The commands that put our rules in place, given the output of `--list-rules`.

@@ -1,11 +1,11 @@
 //! The rules of iptables-legacy that have matched during a trace. It reports no packets, so its counters must tell.
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use super::{
-    super::forward_rules::run_program,
+    super::{Legacy, forward_rules::run_program},
     rules::{Effect, RuleId, RuleInfo},
 };
 
@@ -23,13 +23,12 @@ struct Counted {
 impl LegacyRules {
     /// Reads those of the calling thread's namespace. Empty if it has no such tables, or the host lacks the program.
     pub fn read() -> Self {
-        let families = [(NetfilterProtoFamily::IPv4, "ip"), (NetfilterProtoFamily::IPv6, "ip6")];
-        let read = |(family, ip): (NetfilterProtoFamily, &str)| {
-            fs::read_to_string(format!("/proc/thread-self/net/{ip}_tables_names")).ok()?.lines().next()?;
-            let saved = run_program(&format!("{ip}tables-legacy-save"), &["--counters"]).ok()?;
+        let read = |legacy: Legacy| {
+            let saved = run_program(&format!("{}-save", legacy.program().ok()?), &["--counters"]).ok()?;
+            let family = if legacy.is_v4 { NetfilterProtoFamily::IPv4 } else { NetfilterProtoFamily::IPv6 };
             Some(parse(family.into(), &saved))
         };
-        Self(families.into_iter().filter_map(read).flatten().collect())
+        Self(Legacy::BOTH.into_iter().filter(|legacy| legacy.is_used()).filter_map(read).flatten().collect())
     }
 
     /// The rules at a hook, as in `input`, that any packet has matched between these counts and those of `now`.

@@ -132,7 +132,7 @@ impl RuleId {
     /// The variant of `iptables` that its table seems to belong to.
     pub fn iptables(&self) -> Option<&'static str> {
         if self.legacy.is_some() {
-            return Some(if self.family() == "ip" { "iptables-legacy" } else { "ip6tables-legacy" });
+            return Some(crate::firewall::Legacy::of(self.family() == "ip").name());
         }
         let command =
             [("ip", "iptables"), ("ip6", "ip6tables")].into_iter().find(|(of, _)| *of == self.family());
