@@ -5,12 +5,15 @@ mod cluster;
 mod host;
 
 use anyhow::{Error, Result};
-use overlay_api::{client::ClientError, types::Status};
+use overlay_api::{
+    client::ClientError,
+    types::{Problem, Status},
+};
 use overlay_model::{
     datapath::DatapathError,
     paths::{ABSENCE_FILE, Paths},
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::{agents::Agents, args::Check, table::table};
 
@@ -19,10 +22,15 @@ use super::{agents::Agents, args::Check, table::table};
 pub(super) struct Finding {
     check: String,
     result: Verdict,
-    /// The problem code, if `overlay status` has one for it.
-    code: Option<String>,
-    /// The fault and its remedy, or why the result is unknown.
-    message: Option<String>,
+    /// The fault, or why the result is unknown. It has a code if `overlay status` has one for it.
+    #[serde(flatten, serialize_with = "code_and_message")]
+    problem: Option<Problem>,
+}
+
+#[expect(clippy::ref_option, reason = "serde passes a reference to the field")]
+fn code_and_message<S: Serializer>(problem: &Option<Problem>, serializer: S) -> Result<S::Ok, S::Error> {
+    let code = problem.as_ref().map(|problem| problem.code.clone()).filter(|code| !code.is_empty());
+    serializer.collect_map([("code", code), ("message", problem.as_ref().map(Problem::to_string))])
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -38,13 +46,13 @@ impl Finding {
         // The message of a `DatapathError` already has its cause.
         let text =
             |error: Error| if error.is::<DatapathError>() { error.to_string() } else { format!("{error:#}") };
-        let message = result.err().map(text);
-        let result = if message.is_some() { Verdict::Failed } else { Verdict::Ok };
-        Self { check: check.into(), result, code: None, message }
+        let problem = result.err().map(|error| Problem::new("", text(error), ""));
+        let result = if problem.is_some() { Verdict::Failed } else { Verdict::Ok };
+        Self { check: check.into(), result, problem }
     }
 
     fn unknown(check: impl Into<String>, message: String) -> Self {
-        Self { check: check.into(), result: Verdict::Unknown, code: None, message: Some(message) }
+        Self { check: check.into(), result: Verdict::Unknown, problem: Some(Problem::new("", message, "")) }
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -78,7 +86,7 @@ pub(super) fn to_text(findings: &[Finding]) -> String {
         [
             finding.check.clone(),
             result.to_owned(),
-            finding.message.as_deref().unwrap_or_default().replace('\n', " "),
+            finding.problem.as_ref().map(Problem::to_string).unwrap_or_default().replace('\n', " "),
         ]
     });
     table(["CHECK", "RESULT", "DETAILS"], rows, "nothing was checked")

@@ -47,7 +47,7 @@ struct Test {
 }
 
 impl Report {
-    /// Whether the last test has a result. That between the hosts needs a port which a network may not.
+    /// Whether the last test has a result. The host test may fail alone, because only it needs an open TCP port.
     pub(super) fn is_measured(&self) -> bool {
         self.tests.last().is_some_and(|test| test.result.is_some())
     }

@@ -73,27 +73,37 @@ pub(super) fn of(
         ..Identity::default()
     };
     if !place.network.container_labels {
-        let why = "its network is from before 0.3.0 or from a cluster file; use `overlay policy add` and `overlay publish add`";
-        return (identity, container.labels.iter().filter_map(|key| ignored(container, key, why)).collect());
+        let why = "its network is from before 0.3.0 or from a cluster file";
+        let fix = "use `overlay policy add` and `overlay publish add`";
+        return (
+            identity,
+            container.labels.iter().filter_map(|key| ignored(container, key, why, fix)).collect(),
+        );
     }
     let is_inherited =
         |key: &&String| container.own_labels.as_ref().is_some_and(|own| !own.contains_key(*key));
-    let why = "it comes from the image; give the container a value of its own, or remove it from the image";
+    let why = "it comes from the image";
+    let fix = "give the container a value of its own, or remove it from the image";
     let inherited = container.labels.iter().filter(is_inherited);
-    let mut problems: Vec<_> = inherited.filter_map(|key| ignored(container, key, why)).collect();
+    let mut problems: Vec<_> = inherited.filter_map(|key| ignored(container, key, why, fix)).collect();
     if place.is_primary && !container.is_one_off {
-        match ports(container, place) {
-            Ok(ports) => identity.publish = ports,
-            Err(why) => problems.extend(ignored(container, PUBLISH_LABEL, &why)),
+        let refusal = |why: &str, fix| ignored(container, PUBLISH_LABEL, why, fix);
+        let label = container.own_labels.as_ref().and_then(|own| own.get(PUBLISH_LABEL));
+        match label.map(|label| ports(label)) {
+            Some(_) if !place.has_egress => {
+                problems.extend(refusal("none of its networks has egress", "create one with -o publish"));
+            }
+            Some(Ok(ports)) => identity.publish = ports,
+            Some(Err(why)) => problems.extend(refusal(&why, "change the label")),
+            None => {}
         }
     }
     let fitted = |rules| Identity { rules, ..identity.clone() }.fitted();
     let identity = rules(container).and_then(fitted).unwrap_or_else(|why| {
         let (all, audit) = (Some("any".to_owned()), is_audited(&spec(container)) == Ok(true));
-        let (what, remedy) = why.split_once("; ").unwrap_or((&why, "change the labels"));
         let effect = if audit { "has rules that cannot be audited" } else { "is isolated" };
-        let message = format!("container {} {effect}: {what}", quoted(&container.name));
-        problems.push(Problem::new(ProblemCode::PolicyRefused, message).with_fix(remedy));
+        let message = format!("container {} {effect}: {why}", quoted(&container.name));
+        problems.push(Problem::new(ProblemCode::PolicyRefused, message).with_fix("change the labels"));
         let rules = PolicyText { deny_from: all.clone(), deny_to: all, audit, ..PolicyText::default() };
         Identity { rules: Some(rules), publish: Vec::new(), ..identity.clone() }
     });
@@ -107,7 +117,7 @@ fn spec(container: &ContainerName) -> ServiceSpec {
     ServiceSpec { labels, ..ServiceSpec::default() }
 }
 
-/// The rules of its labels. The error has its remedy after a semicolon.
+/// The rules of its labels.
 fn rules(container: &ContainerName) -> Result<Option<PolicyText>, String> {
     if container.own_labels.is_none() && container.labels.iter().any(|key| is_like_rule_label(key)) {
         return Err("its labels cannot be told from its image's; see Docker's log".to_owned());
@@ -120,25 +130,18 @@ fn rules(container: &ContainerName) -> Result<Option<PolicyText>, String> {
     Ok(rules.has_rules().then_some(rules))
 }
 
-/// The ports of its label. The error has its remedy after a semicolon.
-fn ports(container: &ContainerName, place: &Place<'_>) -> Result<Vec<ServicePort>, String> {
-    let Some(label) = container.own_labels.as_ref().and_then(|own| own.get(PUBLISH_LABEL)) else {
-        return Ok(Vec::new());
-    };
-    if !place.has_egress {
-        return Err("none of its networks has egress; create one with -o publish".to_owned());
-    }
+/// The ports of its label.
+fn ports(label: &str) -> Result<Vec<ServicePort>, String> {
     let ports = read_ports(label)?.into_iter();
     Ok(ports.map(|(at, target)| ServicePort { protocol: at.protocol, port: at.port, target }).collect())
 }
 
-/// Reports a label for a policy or a published port. `why` has its remedy after a semicolon.
-fn ignored(container: &ContainerName, key: &str, why: &str) -> Option<Problem> {
+/// Reports a label for a policy or a published port.
+fn ignored(container: &ContainerName, key: &str, why: &str, fix: &str) -> Option<Problem> {
     let code = if key == PUBLISH_LABEL { ProblemCode::PublishRefused } else { ProblemCode::PolicyRefused };
-    let (what, remedy) = why.split_once("; ").unwrap_or((why, "change the label"));
     let message =
-        format!("label {} of container {} has no effect: {what}", quoted(key), quoted(&container.name));
-    (key == PUBLISH_LABEL || is_like_rule_label(key)).then(|| Problem::new(code, message).with_fix(remedy))
+        format!("label {} of container {} has no effect: {why}", quoted(key), quoted(&container.name));
+    (key == PUBLISH_LABEL || is_like_rule_label(key)).then(|| Problem::new(code, message).with_fix(fix))
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ async fn sync<A: AgentApi>(
             match (result, step) {
                 (Err(error @ AgentError::Unavailable(_)), _) => return Err(error.into()),
                 (Err(AgentError::Refused(why)), Step::Publish(name, create)) => {
-                    problems.push(swarm.refusal(name, create.mesh_vni.is_some(), &why));
+                    problems.push(swarm.refusal(name, create.mesh_vni.is_some(), &why.into()));
                 }
                 // The sync of services may have deleted this one meanwhile, and with it the port.
                 _ => is_pending = true,

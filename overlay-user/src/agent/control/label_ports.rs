@@ -85,8 +85,9 @@ fn plan(cluster: &Cluster, node: &str) -> Plan {
         match cluster.services.get(id) {
             Some(service) if service.managed && service.selectors == [selector.clone()] => {}
             Some(_) => {
-                plan.problems
-                    .push(refusal(container, &format!("another service is named {id}; delete that one")));
+                plan.problems.push(
+                    refusal(container, &format!("another service is named {id}")).with_fix("delete that one"),
+                );
                 continue;
             }
             None => edits.push(Edit::CreateService(ServiceCreate {
@@ -110,9 +111,8 @@ fn plan(cluster: &Cluster, node: &str) -> Plan {
             match cluster.published.get(at) {
                 Some(to) if to.service == *id && to.port == *target => {}
                 Some(to) if !to.managed || to.service != *id && !is_given_up(&to.service) => {
-                    let why =
-                        format!("port {at} is already published for service {}; choose another", to.service);
-                    plan.problems.push(refusal(container, &why));
+                    let why = format!("port {at} is already published for service {}", to.service);
+                    plan.problems.push(refusal(container, &why).with_fix("choose another"));
                 }
                 Some(_) | None => edits.push(Edit::PublishPort(PublishedCreate {
                     port: at.port,
@@ -165,7 +165,6 @@ fn service(endpoint: &Endpoint) -> Option<(ServiceId, Selector)> {
 }
 
 fn refusal(container: &str, why: &str) -> Problem {
-    let (what, remedy) = why.rsplit_once("; ").unwrap_or((why, "change the label"));
-    let message = format!("label {PUBLISH_LABEL} of container {} has no effect: {what}", quoted(container));
-    Problem::new(ProblemCode::PublishRefused, message).with_fix(remedy)
+    let message = format!("label {PUBLISH_LABEL} of container {} has no effect: {why}", quoted(container));
+    Problem::new(ProblemCode::PublishRefused, message).with_fix("change the label")
 }

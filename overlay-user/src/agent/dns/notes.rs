@@ -59,14 +59,12 @@ fn incomplete(state: &State) -> impl Iterator<Item = Problem> {
         let cluster = state.cluster()?;
         let (endpoint, network) = (cluster.endpoints.get(id)?, cluster.networks.get(id.network())?);
         let name = endpoint.name.as_deref()?;
-        let omitted = endpoint.identity.as_ref().and_then(|identity| identity.omitted.clone());
-        let fault = omitted
-            .or_else(|| check_dns_name(name).err())
-            .filter(|fault| network.dns || fault.contains("labels"))?;
-        let (what, remedy) = fault.rsplit_once("; ")?;
-        Some(
-            Problem::new(ProblemCode::IdentityIncomplete, format!("container {}: {what}", quoted(name)))
-                .with_fix(remedy),
-        )
+        let identity = endpoint.identity.as_ref();
+        if !network.dns && !identity?.lacks_labels() {
+            return None;
+        }
+        let omitted = identity.and_then(|identity| identity.omitted.clone());
+        let fault = omitted.or_else(|| check_dns_name(name).err())?;
+        Some(Problem::new(ProblemCode::IdentityIncomplete, format!("container {}: {fault}", quoted(name))))
     })
 }

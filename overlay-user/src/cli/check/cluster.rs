@@ -44,7 +44,7 @@ async fn check_peer(agents: &Agents, name: &str) -> Vec<Finding> {
         Ok(problems) => of_problems(&node, &problems),
         // The engine or the node's version cannot tell.
         Err(ClientError::Refused { status: 409, message }) => {
-            vec![Finding::unknown(node, message.replace("run the command on", "run `overlay check` on"))]
+            vec![Finding::unknown(node, message)]
         }
         Err(error) => vec![Finding::new(node, Err(error.into()))],
     };
@@ -60,8 +60,7 @@ fn of_problems(check: &str, problems: &[Problem]) -> Vec<Finding> {
     let failure = |problem: &Problem| Finding {
         check: check.to_owned(),
         result: Verdict::Failed,
-        code: Some(problem.code.clone()),
-        message: Some(format!("{}; {}", problem.message, problem.fix)),
+        problem: Some(problem.clone()),
     };
     if problems.is_empty() {
         vec![Finding::new(check, Ok(()))]

@@ -139,10 +139,9 @@ impl Node {
         match result {
             Err(ClientError::Refused { status: status @ (404 | 409 | 500..), message }) if !self.is_local => {
                 let message = match status {
-                    409 => self
-                        .command
-                        .as_ref()
-                        .map(|command| message.replace("run the command on", &format!("run `{command}` on"))),
+                    409 => self.command.as_ref().map(|command| {
+                        format!("{message}\nthe command for node {} is `{command}`", self.name)
+                    }),
                     _ => Some(message),
                 };
                 if let Some(message) = message.filter(|_| !std::mem::replace(&mut self.is_reported, true)) {

@@ -113,8 +113,10 @@ impl<'s> Swarm<'s> {
         let text = match text {
             Ok(text) if !text.has_rules() => return problems,
             _ if ours.is_empty() => {
-                let why = "it is in none of the plugin's networks; attach it to one";
-                return vec![refusal(name, "has policy labels without effect", why)];
+                let why = "it is in none of the plugin's networks";
+                return vec![
+                    refusal(name, "has policy labels without effect", why).with_fix("attach it to one"),
+                ];
             }
             Ok(text) => text,
             Err(why) if is_audited(service) == Ok(true) => {
@@ -135,15 +137,10 @@ impl<'s> Swarm<'s> {
         let exits: Vec<String> =
             has_bridge.then(|| "docker_gwbridge".to_owned()).into_iter().chain(foreign()).collect();
         if (text.allow_to.is_some() || text.deny_to.is_some()) && !exits.is_empty() {
-            let why = format!(
-                "its tasks bypass them through {}; attach it only to the plugin's networks, one with -o egress or all with --internal",
-                list(exits)
-            );
-            problems.push(refusal(
-                name,
-                "has egress rules that are refused outside the plugin's networks",
-                &why,
-            ));
+            let why = format!("its tasks bypass them through {}", list(exits));
+            let effect = "has egress rules that are refused outside the plugin's networks";
+            let fix = "attach it only to the plugin's networks, one with -o egress or all with --internal";
+            problems.push(refusal(name, effect, &why).with_fix(fix));
         }
         let host_ports =
             (service.has_host_ports && !has_egress).then(|| "its ports with mode=host".to_owned());
@@ -171,18 +168,16 @@ fn audited_isolation(name: &str) -> Problem {
 /// Reports the labels that are on a service's containers instead of the service.
 fn misplaced(name: &str, service: &ServiceSpec) -> Vec<Problem> {
     let problem = |key: &String| {
-        let why = format!(
-            "{} is a label of its containers; put it in deploy.labels, or use --label",
-            key.escape_debug()
-        );
+        let why = format!("{} is a label of its containers", key.escape_debug());
+        let fix = "put it in deploy.labels, or use --label";
         if key == PUBLISH_LABEL {
             return Some(Problem {
                 code: ProblemCode::PublishRefused,
-                ..refusal(name, "publishes no port", &why)
+                ..refusal(name, "publishes no port", &why).with_fix(fix)
             });
         }
         (is_like_rule_label(key) || key == MODE_LABEL)
-            .then(|| refusal(name, "has a policy label without effect", &why))
+            .then(|| refusal(name, "has a policy label without effect", &why).with_fix(fix))
     };
     service
         .container_labels
@@ -252,9 +247,7 @@ pub(super) fn fallback(put: &PolicyCreate, audit: Option<bool>, existing: &[Poli
     PolicyCreate { text: PolicyText { audit: audit.unwrap_or(text.audit), ..text }, ..put.clone() }
 }
 
-/// Builds a problem from `why`, which has its remedy after a semicolon.
 pub(super) fn refusal(service: &str, effect: &str, why: &str) -> Problem {
-    let (what, remedy) = why.split_once("; ").unwrap_or((why, "change the labels"));
-    Problem::new(ProblemCode::PolicyRefused, format!("Docker service {} {effect}: {what}", quoted(service)))
-        .with_fix(remedy)
+    Problem::new(ProblemCode::PolicyRefused, format!("Docker service {} {effect}: {why}", quoted(service)))
+        .with_fix("change the labels")
 }

@@ -96,7 +96,10 @@ impl<'s> Swarm<'s> {
             if !known.is_some_and(is_current) {
                 plan.steps.push(Step::Publish((*name).to_owned(), create.clone()));
             }
-            let why = format!("port {at} is already used by service {}; choose another port", quoted(name));
+            let why = Reason::new(
+                format!("port {at} is already used by service {}", quoted(name)),
+                "choose another port",
+            );
             let others = all.iter().filter(|(other, one)| (other, one.target) != (name, create.target));
             plan.problems
                 .extend(others.map(|(other, one)| self.refusal(other, one.mesh_vni.is_some(), &why)));
@@ -130,7 +133,7 @@ impl<'s> Swarm<'s> {
         match requested.label.as_deref().map(read_ports) {
             Some(Ok(listed)) => ports.extend(listed.into_iter().map(|(at, target)| (at, target, None))),
             Some(Err(error)) => {
-                plan.problems.push(self.refusal(name, false, &error));
+                plan.problems.push(self.refusal(name, false, &error.into()));
                 claims.unclear.insert(name);
             }
             None => {}
@@ -145,9 +148,11 @@ impl<'s> Swarm<'s> {
             }
         }
         if self.services.get(id.as_str()) == Some(&false) && ports.iter().any(|(.., vni)| vni.is_some()) {
-            let why =
-                "Docker has given it only an IPv6 VIP; create its network with the plugin as --ipam-driver";
-            plan.problems.push(self.refusal(name, true, why));
+            let why = Reason::new(
+                "Docker has given it only an IPv6 VIP",
+                "create its network with the plugin as --ipam-driver",
+            );
+            plan.problems.push(self.refusal(name, true, &why));
         }
         let foreign = requested.ids.iter().filter_map(|id| self.foreign_subnets.get(network(id)));
         let foreign: Vec<IpNet> = foreign.copied().flatten().copied().collect();
@@ -159,18 +164,14 @@ impl<'s> Swarm<'s> {
     }
 
     /// Replies follow a task's default route. `publishes` tells whether the first of our networks has the option.
-    fn check_return_path(&self, requested: &Requested, publishes: bool) -> Result<(), String> {
+    fn check_return_path(&self, requested: &Requested, publishes: bool) -> Result<(), Reason> {
         if let Some(other) = requested.ids.iter().find_map(|id| self.foreign.get(network(id))) {
-            return Err(format!(
-                "network {} of another driver may have its default route; leave that network",
-                quoted(other)
-            ));
+            let fault = format!("network {} of another driver may have its default route", quoted(other));
+            return Err(Reason::new(fault, "leave that network"));
         }
         if !publishes {
-            return Err(
-                "the network with its default route has only -o egress; create that one with -o publish"
-                    .to_owned(),
-            );
+            let fault = "the network with its default route has only -o egress";
+            return Err(Reason::new(fault, "create that one with -o publish"));
         }
         Ok(())
     }
@@ -197,8 +198,7 @@ impl<'s> Swarm<'s> {
         mesh.filter_map(shadowed).collect()
     }
 
-    /// Builds a problem from `why`, which has its remedy after a semicolon.
-    pub(super) fn refusal(&self, name: &str, is_mesh: bool, why: &str) -> Problem {
+    pub(super) fn refusal(&self, name: &str, is_mesh: bool, why: &Reason) -> Problem {
         let label =
             self.requested.get(name).and_then(|requested| requested.label.as_ref()).filter(|_| !is_mesh);
         let (effect, remedy) = label.map_or_else(
@@ -213,15 +213,35 @@ impl<'s> Swarm<'s> {
                 (format!("is not published by its label {label}"), "change the label")
             },
         );
-        let (what, remedy) = why.rsplit_once("; ").unwrap_or((why, remedy));
+        let (what, remedy) = (&why.fault, why.fix.as_deref().unwrap_or(remedy));
         let message = format!("Docker service {} {effect}: {what}", quoted(name));
         problem::Problem::new(ProblemCode::PublishRefused, message).with_fix(remedy).into()
     }
 }
 
-fn node_port(port: &MeshPort) -> Result<NodePort, String> {
+/// Why a port is not published.
+pub(super) struct Reason {
+    fault: String,
+    /// The remedy, unless that is to change the label or the ports.
+    fix: Option<String>,
+}
+
+impl Reason {
+    fn new(fault: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { fault: fault.into(), fix: Some(fix.into()) }
+    }
+}
+
+impl From<String> for Reason {
+    fn from(fault: String) -> Self {
+        Self { fault, fix: None }
+    }
+}
+
+fn node_port(port: &MeshPort) -> Result<NodePort, Reason> {
     let text = format!("{}/{}", port.published_port, port.protocol);
-    text.parse().map_err(|_| format!("port {text} is neither TCP nor UDP; nothing needs to change unless the service needs that address"))
+    let fix = "nothing needs to change unless the service needs that address";
+    text.parse().map_err(|_| Reason::new(format!("port {text} is neither TCP nor UDP"), fix))
 }
 
 /// Reads `8080:80,5353:53/udp`.
@@ -251,13 +271,13 @@ pub(super) fn create(at: NodePort, target: u16, service: &str) -> PublishedCreat
 }
 
 /// Explains why a service cannot be published, with the remedy.
-fn no_egress_reason(name: &str, requested: &Requested) -> String {
+fn no_egress_reason(name: &str, requested: &Requested) -> Reason {
     if requested.ids.is_empty() {
-        return format!("it has no VIP; give it one: docker service update --endpoint-mode vip {name}");
+        let fix = format!("give it one: docker service update --endpoint-mode vip {name}");
+        return Reason::new("it has no VIP", fix);
     }
-    format!(
-        "none of its networks was created with -o egress; add one that was: docker service update --network-add NETWORK {name}"
-    )
+    let fix = format!("add one that was: docker service update --network-add NETWORK {name}");
+    Reason::new("none of its networks was created with -o egress", fix)
 }
 
 fn network(id: &str) -> &str {

@@ -91,7 +91,7 @@ fn ports_track_labels_and_user_published_ports_stay() {
 #[test]
 fn problems_name_the_service_the_label_and_the_remedy() {
     for (label, ids, why, fix) in [
-        ("http", &["n1.web"][..], "\"http\" is not a valid service port", "use numbers"),
+        ("http", &["n1.web"][..], "\"http\" is not a valid service port; use numbers", "change the label"),
         ("8080:80", &["n2.web"], "-o egress", "--network-add NETWORK web"),
         ("8080:80", &[], "no VIP", "--endpoint-mode vip web"),
     ] {

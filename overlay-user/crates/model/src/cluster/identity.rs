@@ -21,6 +21,8 @@ const MAX_DNS_NAME: usize = 253;
 const MAX_DNS_LABEL: usize = 63;
 /// How much of an alias a report repeats.
 const MAX_SHOWN: usize = 24;
+/// The value of `omitted` if labels were left out. Released drivers send it too, so it must not change.
+const LABELS_OMITTED: &str = "some of its labels select nothing; give it fewer labels, aliases or rules";
 
 /// What a container's runtime says about it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -178,10 +180,15 @@ impl Identity {
         Ok(self)
     }
 
+    /// Whether labels were the last thing to be left out.
+    pub fn lacks_labels(&self) -> bool {
+        self.omitted.as_deref() == Some(LABELS_OMITTED)
+    }
+
     /// Leaves out one label or alias, and returns whether there was any.
     pub fn shrink(&mut self) -> bool {
         let omitted = if self.aliases.len() <= MAX_ALIASES && self.labels.pop().is_some() {
-            "some of its labels select nothing; give it fewer labels, aliases or rules".to_owned()
+            LABELS_OMITTED.to_owned()
         } else if let Some(alias) = self.aliases.pop() {
             format!("its aliases from {} on do not resolve; give it fewer", shown(&alias))
         } else {

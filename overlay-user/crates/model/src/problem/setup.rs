@@ -28,24 +28,71 @@ impl Setup {
         }
     }
 
-    /// Rewrites a remedy that changes `overlay.toml`, which the plugin and the chart generate.
-    pub fn reword(self, remedy: &str) -> String {
-        let (place, apply) = match self {
-            Self::File | Self::Gossip => return remedy.to_owned(),
-            Self::Swarm => ("in the plugin's setting CONFIG", "and enable the plugin again"),
-            Self::Kubernetes => ("in the Helm values", "and run `helm upgrade`"),
-        };
-        if !remedy.contains("in overlay.toml") {
-            return remedy.to_owned();
+    /// Where the agent's settings are, and how a change takes effect.
+    const fn settings(self) -> [&'static str; 2] {
+        match self {
+            Self::File | Self::Gossip => ["in overlay.toml", "and restart the agent"],
+            Self::Swarm => ["in the plugin's setting CONFIG", "and enable the plugin again"],
+            Self::Kubernetes => ["in the Helm values", "and run `helm upgrade`"],
         }
-        remedy.replace("in overlay.toml", place).replace("and restart the agent", apply)
+    }
+
+    /// Rewrites a remedy that changes `overlay.toml`. Only programs written against 0.3.0 use it.
+    #[doc(hidden)]
+    pub fn reword(self, remedy: &str) -> String {
+        let ([file, restart], [place, apply]) = (Self::File.settings(), self.settings());
+        if remedy.contains(file) {
+            remedy.replace(file, place).replace(restart, apply)
+        } else {
+            remedy.to_owned()
+        }
     }
 
     /// Gives a problem the remedy for this setup.
     pub fn adapt(self, problem: Problem) -> Problem {
-        let needs_file = problem.fix.contains("[[") && self != Self::File;
-        let fix = self.reword(without_file(problem.code).filter(|_| needs_file).unwrap_or(&problem.fix));
-        problem.with_fix(fix)
+        match self.remedy(problem.code) {
+            Some(fix) => problem.with_fix(fix),
+            None => problem,
+        }
+    }
+
+    /// The remedy of a code whose usual one changes a file that this setup lacks.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a test finds a remedy that is missing here")]
+    fn remedy(self, code: ProblemCode) -> Option<String> {
+        let [place, apply] = self.settings();
+        Some(match code {
+            _ if self == Self::File => return None,
+            ProblemCode::VtepMismatch => {
+                format!("set node.vtep {place} to the address that the other nodes reach, {apply}")
+            }
+            ProblemCode::VtepMissing => "add the address to the underlay device".into(),
+            ProblemCode::VtepFamily => {
+                "give the underlay devices of both nodes an address of the same family".into()
+            }
+            ProblemCode::VtepUnroutable => {
+                format!("add a route on this node, or correct node.vtep {place} on the other")
+            }
+            ProblemCode::PublicAddress => {
+                format!(
+                    "correct node.public_address {place}, {apply}; or remove a node that no longer exists"
+                )
+            }
+            ProblemCode::PortUnannounced => {
+                "use allow rules, or publish a service in place of the host port".into()
+            }
+            ProblemCode::NoGateway => {
+                "create the network again with a gateway, and not as an internal one".into()
+            }
+            ProblemCode::NotEncrypted => "start the agent on that node, or upgrade it".into(),
+            // The other remedies change only `overlay.toml`.
+            _ if self == Self::Gossip => return None,
+            ProblemCode::NodeUnknown => format!("add the node to the cluster, or correct node.name {place}"),
+            ProblemCode::TableFull => format!(
+                "raise connections.max or connections.max_external {place}, {apply}; \
+                 `overlay connections` lists the clients"
+            ),
+            _ => return None,
+        })
     }
 
     /// How to give networks a smaller MTU.
@@ -61,26 +108,6 @@ impl Setup {
             Self::Kubernetes => format!("set the Helm value kubernetes.mtu={mtu}, and recreate the pods"),
         }
     }
-}
-
-/// Replaces a remedy that changes the cluster file.
-#[expect(clippy::wildcard_enum_match_arm, reason = "a test finds a remedy that is missing here")]
-const fn without_file(code: ProblemCode) -> Option<&'static str> {
-    Some(match code {
-        ProblemCode::VtepMismatch => {
-            "set node.vtep in overlay.toml to the address that the other nodes reach, and restart the agent"
-        }
-        ProblemCode::VtepMissing => "add the address to the underlay device",
-        ProblemCode::VtepFamily => "give the underlay devices of both nodes an address of the same family",
-        ProblemCode::VtepUnroutable => {
-            "add a route on this node, or correct node.vtep in overlay.toml on the other"
-        }
-        ProblemCode::PublicAddress => "correct node.public_address in overlay.toml, and restart the agent",
-        ProblemCode::PortUnannounced => "use allow rules, or publish a service in place of the host port",
-        ProblemCode::NoGateway => "create the network again with a gateway, and not as an internal one",
-        ProblemCode::NotEncrypted => "start the agent on that node, or upgrade it",
-        _ => return None,
-    })
 }
 
 #[cfg(test)]

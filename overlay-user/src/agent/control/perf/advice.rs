@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use overlay_api::{
     server::{ApiError, ApiResult},
-    types::{PerfConnect, PerfPath},
+    types::{PerfConnect, PerfPath, Problem},
 };
 use overlay_model::{
     cluster::Routing,
@@ -108,30 +108,38 @@ impl Route {
         self.routing.is_translated() && !self.is_translated && self.failure.is_none()
     }
 
-    /// What keeps a stream that has taken this path from a faster one.
+    /// The findings as the API has them, one per line.
     pub(super) fn advice(&self, path: PerfPath) -> Option<String> {
+        let lines: Vec<_> = self.findings(path).iter().map(Problem::to_string).collect();
+        (!lines.is_empty()).then(|| lines.join("\n"))
+    }
+
+    /// What keeps a stream that has taken this path from a faster one.
+    fn findings(&self, path: PerfPath) -> Vec<Problem> {
         let Self { routing, port, setting, .. } = self;
-        let not_direct = self.obstacle.map(|obstacle| format!("not direct: {obstacle}"));
-        let remedy = match (path, routing) {
-            (PerfPath::Underlay | PerfPath::Direct, _) => return None,
+        let not_direct =
+            self.obstacle.map(|obstacle| Problem::new("not_direct", format!("not direct: {obstacle}"), ""));
+        let of_mode = |fix: &str| Problem::new("routing_mode", format!("the routing mode is {routing}"), fix);
+        let other = match (path, routing) {
+            (PerfPath::Underlay | PerfPath::Direct, _) => return Vec::new(),
             (PerfPath::Wireguard, _) => {
-                return Some("encryption rules out direct routing and translation".into());
+                let message = "encryption rules out direct routing and translation".to_owned();
+                return vec![Problem::new("encrypted", message, "")];
             }
             (_, Routing::Vxlan | Routing::Translated) if not_direct.is_none() && !self.has_failed(path) => {
-                Some(format!("the routing mode is {routing}; {setting}"))
+                Some(of_mode(setting))
             }
             (PerfPath::Translated, _) => None,
-            (PerfPath::Vxlan, Routing::Vxlan | Routing::Auto) => Some(format!(
-                "the routing mode is {routing}; open TCP port {port} between the hosts, and {setting}"
-            )),
+            (PerfPath::Vxlan, Routing::Vxlan | Routing::Auto) => {
+                Some(of_mode(&format!("open TCP port {port} between the hosts, and {setting}")))
+            }
             (PerfPath::Vxlan, Routing::Translated | Routing::Fastest) => {
                 let reason =
                     self.failure.as_deref().unwrap_or("the stream had no host connection at its end");
-                Some(format!("not translated: {reason}"))
+                Some(Problem::new("not_translated", format!("not translated: {reason}"), ""))
             }
         };
-        let lines: Vec<String> = not_direct.into_iter().chain(remedy).collect();
-        (!lines.is_empty()).then(|| lines.join("\n"))
+        not_direct.into_iter().chain(other).collect()
     }
 
     fn has_failed(&self, path: PerfPath) -> bool {
