@@ -113,7 +113,7 @@ pub(super) enum Command {
     /// List recent drops and connections, with names, reasons and policy rules
     #[command(after_help = flows::HELP)]
     Flows(Flows),
-    /// Send a probe from a container, and name where and why it stops (exit code 0 if it gets a reply)
+    /// Test a lookup, a connection and a full-size packet from a container, and name why one fails (exit code 1)
     #[command(
         after_help = "Example: overlay explain web db 5432\n         overlay explain web example.org:443\n         overlay explain 203.0.113.9 web 8080\n         overlay explain --kubernetes shop/web shop/db 5432"
     )]

@@ -9,6 +9,7 @@ mod routing;
 mod sockets;
 
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     fs,
     io::{self, BufRead as _, Write as _},
@@ -27,6 +28,7 @@ use overlay_common::header::protocol;
 use overlay_host::{
     counters::Counters,
     firewall::trace::{self, Checkpoint, Headers, Journey, LegacyRules, RuleId, Selector, Trace},
+    host_ports::Sockets,
     netlink::device_name,
     netns::{self, NamespaceFds},
     traffic::is_assigned,
@@ -54,6 +56,8 @@ impl Place {
 
 /// A trace in one namespace. All methods must be called in that namespace.
 pub(super) struct Inspector {
+    /// What the findings call a request and a reply.
+    pub(super) subjects: [&'static str; 2],
     place: Place,
     selector: Selector,
     /// The destination port of the requests of interest.
@@ -72,9 +76,12 @@ struct Seen<'a> {
     place: &'a Place,
     journey: &'a Journey,
     is_reply: bool,
+    what: &'static str,
     /// The counters at the start of the trace, and now.
     counters: [&'a Counters; 2],
     legacy: [&'a LegacyRules; 2],
+    /// They are read once for a report, because the kernel scans its whole hash table for them.
+    sockets: &'a LazyCell<Sockets>,
     /// A rule that has dropped neighbour discovery meanwhile.
     stops_discovery: Option<&'a RuleId>,
     drops: &'a [(Headers, KernelDropped)],
@@ -88,7 +95,8 @@ impl Inspector {
         let trace = Trace::start(selector).map_err(io::Error::other)?;
         let netns = fs::metadata(netns::OWN)?.ino();
         let (counters, legacy) = (Counters::read(), LegacyRules::read());
-        Ok(Self { place, selector, port, trace, counters, legacy, netns, drops: Vec::new() })
+        let subjects = ["the probe", "the reply"];
+        Ok(Self { subjects, place, selector, port, trace, counters, legacy, netns, drops: Vec::new() })
     }
 
     fn add_drops(&mut self, drops: &[KernelDropped]) {
@@ -130,7 +138,7 @@ impl Inspector {
                 is_delivered: false,
                 routed_by: None,
                 translated_by: None,
-                fault: reasons::fault(dropped, &self.place, what(is_reply)),
+                fault: reasons::fault(dropped, &self.place, self.subjects[usize::from(is_reply)]),
                 suspects: Vec::new(),
                 retransmits: None,
             })
@@ -143,6 +151,7 @@ impl Inspector {
         self.add_drops(drops);
         let (now, mut ports, mut flows) = (Counters::read(), BTreeSet::new(), BTreeSet::new());
         let (legacy, mut packets) = (LegacyRules::read(), Vec::new());
+        let sockets: LazyCell<Sockets> = LazyCell::new(Sockets::read);
         let is_error = |journey: &&Journey| {
             self.selector.protocol == protocol::TCP && journey.first.protocol != protocol::TCP
         };
@@ -174,8 +183,10 @@ impl Inspector {
                         place: &self.place,
                         journey,
                         is_reply,
+                        what: self.subjects[usize::from(is_reply)],
                         counters: [&self.counters, &now],
                         legacy: [&self.legacy, &legacy],
+                        sockets: &sockets,
                         stops_discovery,
                         drops: &self.drops,
                     }
@@ -242,7 +253,7 @@ impl Seen<'_> {
         let is_delivered = self.journey.reached == Checkpoint::Delivered;
         let mut own = self.drops.iter().filter(|(_, dropped)| dropped.device.is_some() || is_delivered);
         let (_, dropped) = own.find(|(headers, _)| has_flow(self.journey, headers))?;
-        reasons::fault(dropped, self.place, self.what())
+        reasons::fault(dropped, self.place, self.what)
     }
 
     /// The packet has left no further trace in netfilter.
@@ -254,16 +265,16 @@ impl Seen<'_> {
             self.grown_drop_counters().map(|names| format!("; meanwhile these counters grew: {names}"));
         let message = format!(
             "the cause is unknown: {} was last seen {}, in netfilter's {} hook{}",
-            self.what(),
+            self.what,
             self.place.at(),
             self.journey.reached.hook(),
             hints.unwrap_or_default()
         );
-        problem("lost_in_kernel", message, "repeat the probe while `nstat` or `dropwatch -l kas` runs there")
-    }
-
-    const fn what(&self) -> &'static str {
-        what(self.is_reply)
+        Problem::new(
+            "lost_in_kernel",
+            message,
+            "repeat the probe while `nstat` or `dropwatch -l kas` runs there",
+        )
     }
 
     fn has_grown(&self, counter: &str) -> bool {
@@ -276,17 +287,9 @@ impl Seen<'_> {
     }
 }
 
-const fn what(is_reply: bool) -> &'static str {
-    if is_reply { "the reply" } else { "the probe" }
-}
-
 fn has_flow(journey: &Journey, headers: &Headers) -> bool {
     let stages = [journey.first, journey.routed, journey.last];
     stages.iter().any(|own| (own.source, own.destination) == (headers.source, headers.destination))
-}
-
-fn problem(code: &str, message: String, fix: impl Into<String>) -> Problem {
-    Problem { code: code.to_owned(), alias: None, message, fix: fix.into() }
 }
 
 /// `overlay trace`: prints a report for each line of standard input.

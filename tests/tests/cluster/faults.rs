@@ -1,23 +1,27 @@
 //! Injects faults, expects `overlay explain` or `overlay check` to name each, and follows the remedy.
+//!
+//! With `--full`, every fault is also injected beside an unrelated policy.
 
+mod answer;
 mod caveats;
+mod client;
 mod kernel;
 mod remedies;
+mod stages;
 mod underlay;
 
-use std::{
-    fs,
-    net::{TcpListener, TcpStream},
-    process::Command,
-    thread,
-    time::Duration,
-};
+use std::{fs, net::TcpStream, process::Command, thread, time::Duration};
 
 use anyhow::Result;
-use overlay_lab::{Host, Netns, figure, run, wait_for};
+use overlay_lab::{Host, figure, full, run, wait_for};
 use overlay_tests::{fleet::Fleet, support::container};
+use overlay_user::kernel::firewall::drops_input;
 use serde_json::Value;
 
+use self::{
+    answer::{ask, expect, wait_for_objects},
+    client::Server,
+};
 use crate::site::{ROUTED, TIMEOUT, fleet, wait_healthy};
 
 /// A step is `PLACE: COMMAND`, where the place is a host or a container. Steps are separated by `; `. A host also has the
@@ -39,6 +43,10 @@ const fn fault(code: &'static str, words: &'static str, [inject, probe, cure]: [
 
 /// The step that runs the command of the remedy, where the remedy says.
 const REMEDY: &str = "REMEDY";
+const UNRELATED_POLICY: &str =
+    "h1: overlay policy add other --network blue --for endpoint:spare --deny-from 'any 9'";
+/// After the last ARP request for an earlier connection, only the trace sees that nobody has the address.
+const NO_NEIGHBOUR: &str = "unknown_neigh|no_container_route";
 const TO_DB: &str = "web db 5432";
 /// The pause between the connections of a busy client.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
@@ -51,7 +59,7 @@ const OF_CONTAINERS: [Fault; 9] = [
     fault("source_firewall", "in web, rule 1 of chain OUTPUT", ["web: iptables -A OUTPUT -p tcp -j DROP", TO_DB, "web: iptables -F"]),
     fault("no_container_route", "web has no usable route", ["web: ip route add unreachable 10.1.200.2", TO_DB, "web: ip route del 10.1.200.2"]),
     fault("spoofed_ip", "web sends from", ["web: ip addr add 10.1.0.77/32 dev eth0; web: ip route add 10.1.200.2 dev eth0 src 10.1.0.77", TO_DB, "web: ip addr del 10.1.0.77/32 dev eth0"]),
-    fault("duplicate_address", "web also has 10.1.200.2", ["web: ip addr add 10.1.200.2/32 dev eth0", "web db", "web: ip addr del 10.1.200.2/32 dev eth0"]),
+    fault("duplicate_address", "web also has 10.1.200.2", ["web: ip addr add 10.1.200.2/32 dev eth0", TO_DB, "web: ip addr del 10.1.200.2/32 dev eth0"]),
     fault("interface_down", "interface of db", ["db: ip link set eth0 down", TO_DB, "db: ip link set eth0 up"]),
     fault("interface_down", "interface of web", ["web: ip link set eth0 down", TO_DB, REMEDY]),
 ];
@@ -90,7 +98,7 @@ const OF_OBJECTS: [Fault; 11] = [
     fault("policy_egress", "on node h1, policy r has no rule", ["h1: overlay policy add r --network blue --for endpoint:web --allow-to none", TO_DB, "h1: overlay policy delete r"]),
     fault("no_backend", "service sql has no backend", ["h1: overlay service add sql --network blue --label none", "web sql 5432", "h1: overlay service delete sql; h1: overlay service add sql --network blue --endpoint db --port 5432"]),
     fault("no_backend", "no ready backend for 1/tcp", ["", "web sql 1", "h1: overlay service delete sql; h1: overlay service add sql --network blue --endpoint db --port 1:5432"]),
-    fault("unknown_neigh", "has the address 10.1.9.9", ["", "web 10.1.9.9 5432", "h1: overlay service add vip --network blue --endpoint db --ip 10.1.9.9"]),
+    fault(NO_NEIGHBOUR, "10.1.9.9", ["", "web 10.1.9.9 5432", "h1: overlay service add vip --network blue --endpoint db --ip 10.1.9.9"]),
     fault("no_egress", "which has no egress", ["h2: ip addr add 192.0.2.1/32 dev lo; h1: ip route add 192.0.2.1 via 10.88.0.2", "web 192.0.2.1", "h1: overlay network update blue --egress"]),
 ];
 
@@ -101,7 +109,7 @@ const OF_HOSTS: [Fault; 6] = [
     fault("way_blocked", "UDP port 4789", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.2 udp dport 4789 drop;};}'", TO_DB, "underlay: nft delete table bridge t"]),
     fault("unknown_vtep", "from 10.88.0.22, which is not a VTEP of the cluster; remove the NAT", ["underlay: nft 'add table bridge t { chain c { type filter hook forward priority 0;ip saddr 10.88.0.2 udp dport 4789 ip saddr set 10.88.0.22;};}'", TO_DB, "underlay: nft delete table bridge t"]),
     fault("not_forwarding", "ip_forward", ["h1: overlay network update blue --egress; h2: ip addr add 192.0.2.2/32 dev lo; h1: ip route add 192.0.2.2 via 10.88.0.2; h1: sysctl -w net.ipv4.ip_forward=0", "web 192.0.2.2", REMEDY]),
-    fault("filtered", "on node h1, rule 1 of chain c in table inet t", ["h1: nft 'add table inet t { chain c { type filter hook forward priority 0;drop;};}'", "web 192.0.2.2", "h1: nft delete table inet t"]),
+    fault("filtered|firewall_rule", "on node h1, rule 1 of chain c in table inet t", ["h1: nft 'add table inet t { chain c { type filter hook forward priority 0;drop;};}'", "web 192.0.2.2", "h1: nft delete table inet t"]),
 ];
 
 #[rustfmt::skip]
@@ -116,21 +124,14 @@ const OF_NICS: [Fault; 1] = [
 ];
 
 /// `web` on the first host; `db`, which listens on 5432, and `spare` on the second.
-fn lab(name: &str) -> (Fleet, TcpListener) {
+fn lab(name: &str) -> (Fleet, Server) {
     let fleet = fleet(name, ROUTED, &[(0, "web"), (1, "db"), (1, "spare")]);
     let listener = listen(&fleet, "db");
     (fleet, listener)
 }
 
-fn listen(fleet: &Fleet, name: &str) -> TcpListener {
-    listen_in(&container(&fleet.lab, name).netns, "[::]:5432")
-}
-
-/// A server whose queue holds the probes of a whole test.
-fn listen_in(netns: &Netns, address: &str) -> TcpListener {
-    let listener = netns.listen_tcp(address).expect("bound");
-    rustix::net::listen(&listener, 4096).expect("a longer backlog");
-    listener
+fn listen(fleet: &Fleet, name: &str) -> Server {
+    Server::start(&container(&fleet.lab, name).netns, "[::]:5432")
 }
 
 /// Starts an agent with these additional lines of configuration.
@@ -171,6 +172,9 @@ fn apply(fleet: &mut Fleet, steps: &str) {
         };
         done.expect(line);
     }
+    if steps.contains(": overlay ") {
+        wait_for_objects(fleet);
+    }
 }
 
 /// Runs a command that prints JSON whether it succeeds or not. `Null` if it printed none.
@@ -180,27 +184,22 @@ fn report(host: &Host, line: &str) -> (bool, Value) {
     (output.status.success(), serde_json::from_slice(&output.stdout).unwrap_or_default())
 }
 
-/// Waits until `explain` gives this code and these words, and returns its remedy. A change needs a moment to reach the
-/// other node.
-fn expect(fleet: &Fleet, probe: &str, code: &str, words: &str) -> String {
-    let mut remedy = String::new();
-    wait_for(&format!("{probe} is explained by {code}"), TIMEOUT, || {
-        let (is_success, cause) = report(&fleet.lab.hosts[0], &format!("explain {probe}"));
-        let text = ["message", "remedy"].map(|key| cause[key].as_str().unwrap_or_default()).join("; ");
-        eprintln!("{}: {text}", cause["code"]);
-        cause["remedy"].as_str().unwrap_or_default().clone_into(&mut remedy);
-        code.split('|').any(|code| cause["code"] == code)
-            && text.contains(words)
-            && is_success == (code == "reached")
-    });
-    remedy
+/// Runs a test in a lab that `build` makes, and with `--full` again in one with an unrelated policy.
+fn in_each_lab<T>(name: &str, build: fn(&str) -> (Fleet, T), test: impl Fn(&mut Fleet)) {
+    test(&mut build(name).0);
+    if full() {
+        let (mut fleet, _servers) = build(&format!("{name}2"));
+        apply(&mut fleet, UNRELATED_POLICY);
+        test(&mut fleet);
+    }
 }
 
 fn inject_and_cure(name: &str, faults: &[Fault]) {
-    let (mut fleet, _listener) = lab(name);
-    expect(&fleet, TO_DB, "reached", "web reaches db");
-    expect(&fleet, "web web", "reached", "web reaches web");
-    run_faults(&mut fleet, name, faults);
+    in_each_lab(name, lab, |fleet| {
+        expect(fleet, TO_DB, "reached", "web reaches db");
+        expect(fleet, "web web", "reached", "web reaches web");
+        run_faults(fleet, name, faults);
+    });
 }
 
 fn run_faults(fleet: &mut Fleet, name: &str, faults: &[Fault]) {
@@ -236,7 +235,7 @@ fn explain_names_wrong_next_hops() {
 
 #[test]
 fn explain_names_the_one_faulty_backend_of_a_busy_client() {
-    let (mut fleet, db) = lab("backends");
+    let (mut fleet, _db) = lab("backends");
     let _spare = listen(&fleet, "spare");
     apply(
         &mut fleet,
@@ -244,18 +243,15 @@ fn explain_names_the_one_faulty_backend_of_a_busy_client() {
     );
     let explain =
         |fleet: &Fleet| report(&fleet.lab.hosts[0], "explain web sql 5432").1["message"].to_string();
-    wait_for("the service works", TIMEOUT, || explain(&fleet).contains("web reaches"));
-    let healthy = explain(&fleet);
+    expect(&fleet, "web sql 5432", "reached", "web reaches sql (2 of 2 backends probed)");
 
     apply(&mut fleet, "spare: iptables -A INPUT -j DROP");
-    db.set_nonblocking(true).expect("set");
     let causes = thread::scope(|scope| {
         let causes = scope.spawn(|| [(); 5].map(|()| explain(&fleet)));
         let connect = || {
             while !causes.is_finished() {
                 let _may_time_out =
                     TcpStream::connect_timeout(&([10, 1, 9, 9], 5432).into(), CONNECT_INTERVAL);
-                while db.accept().is_ok() {}
                 thread::sleep(CONNECT_INTERVAL);
             }
         };
@@ -271,7 +267,6 @@ fn explain_names_the_one_faulty_backend_of_a_busy_client() {
         .any(|words| cause.contains(words))),
         "{causes:?}"
     );
-    assert!(healthy.contains("web reaches sql (2 of 2 backends probed)"), "{healthy}");
 }
 
 #[test]
@@ -279,16 +274,11 @@ fn explain_counts_a_client_that_is_a_backend_and_warns_of_a_small_path_mtu() {
     let (mut fleet, _db) = lab("warnings");
     let _web = listen(&fleet, "web");
     apply(&mut fleet, "h1: overlay service add sql --network blue --endpoint db --endpoint web");
-    let explain = |fleet: &Fleet, to: &str| report(&fleet.lab.hosts[0], &format!("explain web {to} 5432")).1;
-    wait_for("both backends are probed", TIMEOUT, || {
-        explain(&fleet, "sql")["message"] == "web reaches sql (2 of 2 backends probed) at 5432/tcp"
-    });
+    expect(&fleet, "web sql 5432", "reached", "web reaches sql (2 of 2 backends probed) at 5432/tcp");
     apply(&mut fleet, "h1: ip route add 10.88.0.2 dev eth0 mtu 1400");
-    wait_for("the MTU is named", TIMEOUT, || {
-        let cause = explain(&fleet, "db");
-        cause["code"] == "reached" && cause["remedy"].to_string().contains("raise the MTU")
-    });
-    assert_eq!(explain(&fleet, "web")["remedy"], Value::Null, "a local server does not use that path");
+    answer::wait_for_problem(&fleet, "vtep_mtu");
+    expect(&fleet, TO_DB, "reached", "raise the MTU");
+    assert_eq!(expect(&fleet, "web web 5432", "reached", ""), "", "a local server does not use that path");
 }
 
 #[test]
@@ -341,6 +331,11 @@ fn check_names_the_faults_of_another_node_and_its_bundle_holds_no_key() {
     expect(&fleet, Some("does not respond; start it"));
     fleet.lab.hosts[1].start_agent().expect("started");
     expect(&fleet, None);
+
+    let input_chains = |fleet: &Fleet| fleet.lab.underlay.netns.enter(drops_input).expect("entered");
+    assert!(input_chains(&fleet).is_empty());
+    apply(&mut fleet, "underlay: ip6tables-legacy -P INPUT DROP");
+    assert!(input_chains(&fleet).contains("ip6tables-legacy"));
 
     let host = &fleet.lab.hosts[0];
     let path = host.dir.join("bundle.json");

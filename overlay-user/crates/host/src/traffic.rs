@@ -3,6 +3,8 @@
 mod arp;
 mod echo;
 mod repeat;
+mod segment;
+mod size;
 
 use std::{
     fmt,
@@ -30,8 +32,9 @@ use serde::{Deserialize, Serialize};
 use self::echo::Echo;
 pub use self::{
     arp::arp_replies,
-    echo::{BlackHole, black_hole, loses_fragments, path_mtu},
+    echo::loses_fragments,
     repeat::Losses,
+    size::{BlackHole, FullSize},
 };
 
 /// How long a probe waits for its reply: enough for one retransmission of a SYN.

@@ -30,6 +30,9 @@ pub(in crate::cli) struct Explain {
     pub(in crate::cli) from: String,
     /// A container, a service, an address or a DNS name, optionally with `:PORT`
     pub(in crate::cli) to: String,
+    /// The destination as it was typed, which a client would look up. `to` may become a full name.
+    #[arg(skip)]
+    pub(in crate::cli) name: String,
     /// N, N/tcp, N/udp or icmp
     #[arg(default_value = "icmp", value_parser = probe)]
     pub(in crate::cli) port: Probe,
@@ -55,6 +58,7 @@ impl Explain {
             (self.to, self.port) = (host.to_owned(), port);
         }
         self.to = self.to.trim_matches(['[', ']']).to_owned();
+        self.name.clone_from(&self.to);
         Ok(())
     }
 }
@@ -133,7 +137,7 @@ pub(in crate::cli) struct SendProbe {
     /// Send the probe from several ports
     #[arg(long)]
     pub(in crate::cli) repeated: bool,
-    /// Send full-size echo requests instead
+    /// Send full-size packets instead
     #[arg(long)]
     pub(in crate::cli) full_size: bool,
 }

@@ -13,9 +13,8 @@ use overlay_common::dns;
 use overlay_host::traffic::{Outcome, Probe};
 use overlay_model::problem::ProblemCode;
 use overlay_util::words::list;
-use serde::Serialize;
 
-pub(super) use self::reached::Caveat;
+pub(super) use self::reached::{caveat, with_caveats};
 use self::{reached::reached, routes::no_route};
 use super::{
     evidence::Evidence,
@@ -26,6 +25,10 @@ use crate::cli::container::{name, set_link};
 
 /// The code of a probe that got its reply.
 pub(super) const REACHED: &str = "reached";
+pub(super) const NOT_RESOLVED: &str = "not_resolved";
+/// The code of a connection that gets no further than its handshake.
+pub(super) const STALLED: &str = "stalled";
+pub(super) const LARGE_PACKETS_LOST: &str = "large_packets_lost";
 
 /// What may drop large packets silently.
 pub(super) const SIZE_REMEDY: &str = "look for a link with a smaller MTU whose ICMP errors are dropped, a qdisc whose burst is below the MTU, or a rule that matches by length";
@@ -54,84 +57,36 @@ const OF_EGRESS: [ProblemCode; 5] = [
     ProblemCode::Host,
 ];
 
-/// One sentence of cause and one of remedy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Cause {
-    /// A drop reason, a problem code, or one of this module's.
-    pub(super) code: String,
-    pub(super) message: String,
-    pub(super) remedy: Option<String>,
-}
-
-impl Cause {
-    pub(super) fn new(code: &str, message: String, remedy: impl Into<String>) -> Self {
-        Self { code: code.to_owned(), message, remedy: Some(remedy.into()) }
-    }
-}
-
-impl From<&Problem> for Cause {
-    fn from(problem: &Problem) -> Self {
-        Self::new(&problem.code, problem.message.clone(), &problem.fix)
-    }
-}
-
 impl Evidence {
-    fn problem(&self, codes: &[ProblemCode]) -> Option<Cause> {
+    fn problem(&self, codes: &[ProblemCode]) -> Option<Problem> {
         codes
             .iter()
             .find_map(|code| self.problems.iter().find(|problem| problem.code == code.as_str()))
-            .map(Cause::from)
-    }
-
-    /// A problem with one of these codes that names a server's node.
-    fn quality_problem(&self, path: &Path, codes: &[ProblemCode]) -> Option<&Problem> {
-        self.problems.iter().find(|problem| {
-            codes.iter().any(|code| problem.code == code.as_str())
-                && path.servers.iter().any(|server| problem.message.contains(&format!("({})", server.node)))
-        })
+            .cloned()
     }
 }
 
-fn label(network: &NetworkInfo) -> &str {
+pub(super) fn label(network: &NetworkInfo) -> &str {
     network.label.as_ref().unwrap_or(&network.name)
 }
 
 /// The cause if the destination is unknown while these nodes are dead.
-pub(super) fn of_dead_nodes<'n>(to: &str, nodes: impl IntoIterator<Item = &'n String>) -> Cause {
+pub(super) fn of_dead_nodes<'n>(to: &str, nodes: impl IntoIterator<Item = &'n String>) -> Problem {
     let message = format!("{to} is on no live node, and may be on a dead one: {}", list(nodes));
-    Cause::new(
+    Problem::new(
         "node_dead",
         message,
         "check that its host is up and its agent is running, then the routes and firewalls between the two hosts",
     )
 }
 
-/// The cause if a resolver does not reply to a query, from that of a probe to it.
-pub(super) fn of_silent_resolver(name: &str, resolver: IpAddr, of_probe: Cause) -> Cause {
-    let silent = format!("the resolver {resolver} does not reply to the query for {name}");
-    if of_probe.code == REACHED {
-        return Cause::new(
-            "not_resolved",
-            format!("{silent}, though it replies to others"),
-            "check its upstream servers",
-        );
-    }
-    let or_stale = if of_probe.code == "no_reply" {
-        "; if that resolver is outdated, correct the container's resolv.conf"
-    } else {
-        ""
-    };
-    let remedy = of_probe.remedy.map(|remedy| remedy + or_stale);
-    Cause { message: format!("{silent}: {}", of_probe.message), remedy, ..of_probe }
-}
-
 /// The causes that make a probe pointless or misleading.
-pub(super) fn without_probe(path: &Path) -> Option<Cause> {
+pub(super) fn without_probe(path: &Path) -> Option<Problem> {
     let (from, to, own) = (name(&path.from), &path.to, label(&path.network));
     if let Some(other) = path.unrouted.as_ref().map(label) {
         let message =
             format!("{from} is in network {own} and {to} in {other}, and there is no route between them");
-        return Some(Cause::new(
+        return Some(Problem::new(
             "no_common_network",
             message,
             format!("attach both to one network, or run `overlay route add {own} {other}`"),
@@ -139,14 +94,14 @@ pub(super) fn without_probe(path: &Path) -> Option<Cause> {
     }
     let ends = [&path.from].into_iter().chain(path.servers.first().filter(|_| path.service.is_none()));
     ends.into_iter().find_map(|end| match end.state {
-        EndpointState::Unbound => Some(Cause::new(
+        EndpointState::Unbound => Some(Problem::new(
             "not_attached",
             format!("{} has no interface", name(end)),
             "start its container, or attach it with `overlay endpoint add`",
         )),
         EndpointState::Quarantined => {
             let why = end.why.as_deref().unwrap_or("it conflicts with another endpoint");
-            Some(Cause::new(
+            Some(Problem::new(
                 ProblemCode::Quarantined.as_str(),
                 format!("{} gets no traffic: {why}", name(end)),
                 ProblemCode::Quarantined.remedy(),
@@ -156,7 +111,7 @@ pub(super) fn without_probe(path: &Path) -> Option<Cause> {
     })
 }
 
-pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
+pub(super) fn find(path: &Path, evidence: &Evidence) -> Problem {
     if let Some(cause) = kernel::foreign_dnat(&evidence.kernel.packets).filter(|_| path.is_published) {
         return cause;
     }
@@ -166,9 +121,9 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
         return cause;
     }
     let guess = without_trace(path, evidence);
-    if [REACHED, reached::STALLED, ProblemCode::ChecksumOffload.as_str()].contains(&guess.code.as_str())
-        || evidence.dropped().is_some()
-    {
+    let certain =
+        [REACHED, STALLED, LARGE_PACKETS_LOST, "duplicate_address", ProblemCode::ChecksumOffload.as_str()];
+    if certain.contains(&guess.code.as_str()) || evidence.dropped().is_some() {
         return guess;
     }
     if let Some(cause) = routes::other_interface(path, evidence).filter(|_| guess.code == "source_firewall") {
@@ -178,7 +133,7 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
     if let Some((ip, to)) = missing.zip(evidence.server(path).map(name)).filter(|_| guess.code == "no_reply")
     {
         let sysctl = if ip.is_ipv6() { ", and check its disable_ipv6" } else { "" };
-        return Cause::new(
+        return Problem::new(
             "no_reply",
             format!("{to} no longer has its address {ip}"),
             format!("restart {to}{sysctl}"),
@@ -187,19 +142,19 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Cause {
     refine(guess, path, evidence)
 }
 
-fn refine(guess: Cause, path: &Path, evidence: &Evidence) -> Cause {
+fn refine(guess: Problem, path: &Path, evidence: &Evidence) -> Problem {
     let subnets: Vec<_> = path.network.subnets.iter().filter_map(|subnet| subnet.parse().ok()).collect();
     kernel::refine(guess, &evidence.kernel, &subnets)
 }
 
-fn without_trace(path: &Path, evidence: &Evidence) -> Cause {
+fn without_trace(path: &Path, evidence: &Evidence) -> Problem {
     let from = name(&path.from);
     let to = evidence.server(path).map_or(path.to.as_str(), name);
     if evidence.client.has_destination
         && evidence.server(path).is_some_and(|server| server.id != path.from.id)
     {
         let address = path.address;
-        return Cause::new(
+        return Problem::new(
             "duplicate_address",
             format!("{from} also has {address}, the address of {to}, so the probe did not leave it"),
             format!(
@@ -223,7 +178,7 @@ fn without_trace(path: &Path, evidence: &Evidence) -> Cause {
         }
         Some(Response::Reply) => evidence.problem(&[ProblemCode::ChecksumOffload]).unwrap_or_else(|| {
             let message = format!("the reply of {to} was delivered to {from}, which dropped it");
-            Cause::new(
+            Problem::new(
                 "source_firewall",
                 message,
                 format!("let the firewall inside {from} accept replies, and check its rp_filter"),
@@ -234,19 +189,19 @@ fn without_trace(path: &Path, evidence: &Evidence) -> Cause {
 }
 
 /// No node has dropped the probe, and the tap has seen no response. On a busy interface it may have missed one.
-fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Cause {
+fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Problem {
     let from = name(&path.from);
     let down = |who: &str, end: Option<&EndpointInfo>| {
         let remedy = end
             .and_then(|end| set_link(end, "up"))
             .unwrap_or_else(|| format!("set it up in {who}, or restart that container"));
-        Cause::new("interface_down", format!("the interface of {who} is down"), remedy)
+        Problem::new("interface_down", format!("the interface of {who} is down"), remedy)
     };
     let has_left = !evidence.flows.is_empty() || evidence.is_delivered(path);
     match evidence.client.outcome {
         _ if !evidence.client.is_up => down(from, Some(&path.from)),
         _ if evidence.is_server_down => down(to, evidence.server(path)),
-        Outcome::NoSourcePort => Cause::new(
+        Outcome::NoSourcePort => Problem::new(
             "ports_exhausted",
             format!("all ephemeral ports of {from} are in use"),
             format!("close its idle connections, or widen net.ipv4.ip_local_port_range in {from}"),
@@ -258,7 +213,11 @@ fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Cause {
                 "the probe did not leave {from} through its interface in network {}",
                 label(&path.network)
             );
-            Cause::new("source_firewall", message, format!("check the firewall and the routes inside {from}"))
+            Problem::new(
+                "source_firewall",
+                message,
+                format!("check the firewall and the routes inside {from}"),
+            )
         }
         Outcome::Refused => no_listener(path, evidence, to),
         _ if evidence.is_delivered(path) => delivered(path, evidence, to),
@@ -268,7 +227,7 @@ fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Cause {
     }
 }
 
-fn wrong_next_hop(path: &Path, receiver: &str, to: &str) -> Cause {
+fn wrong_next_hop(path: &Path, receiver: &str, to: &str) -> Problem {
     let from = name(&path.from);
     let (receiver, remedy) = if receiver == from {
         (
@@ -281,18 +240,18 @@ fn wrong_next_hop(path: &Path, receiver: &str, to: &str) -> Cause {
             format!("remove the route or the neighbour entry in {from} that sends {} there", path.address),
         )
     };
-    Cause::new("wrong_next_hop", format!("{from} sent the probe to {receiver} instead of {to}"), remedy)
+    Problem::new("wrong_next_hop", format!("{from} sent the probe to {receiver} instead of {to}"), remedy)
 }
 
-fn rejected(path: &Path, evidence: &Evidence, sender: IpAddr, to: &str) -> Cause {
+fn rejected(path: &Path, evidence: &Evidence, sender: IpAddr, to: &str) -> Problem {
     let probe = evidence.translated(path.probe);
     if sender == path.address || evidence.is_delivered(path) {
         let message = format!("the probe was delivered, and the firewall of {to} rejected it");
-        return Cause::new("rejected", message, format!("allow {probe} in the firewall inside {to}"));
+        return Problem::new("rejected", message, format!("allow {probe} in the firewall inside {to}"));
     }
     evidence.problem(&OF_EGRESS).unwrap_or_else(|| {
         let message = format!("the host or router {sender} replied that {to} is unreachable");
-        Cause::new(
+        Problem::new(
             "rejected",
             message,
             format!("let its firewall forward {probe}, and check that it reaches {to} itself"),
@@ -300,11 +259,11 @@ fn rejected(path: &Path, evidence: &Evidence, sender: IpAddr, to: &str) -> Cause
     })
 }
 
-fn no_listener(path: &Path, evidence: &Evidence, to: &str) -> Cause {
+fn no_listener(path: &Path, evidence: &Evidence, to: &str) -> Problem {
     let probe = evidence.translated(path.probe);
     if path.address.is_loopback() {
         let message = format!("nobody listens on {probe} in {}", name(&path.from));
-        return Cause::new(
+        return Problem::new(
             "no_listener",
             message,
             format!("{} is the container itself; connect to the server's name or address", path.address),
@@ -314,7 +273,7 @@ fn no_listener(path: &Path, evidence: &Evidence, to: &str) -> Cause {
         let message =
             format!("{to} refuses {probe}: nobody listens there, or a firewall on the path rejects it");
         let remedy = "check its server and that firewall; if it is a router that forwards the port back into this site, turn on its hairpin NAT";
-        return Cause::new("no_listener", message, remedy);
+        return Problem::new("no_listener", message, remedy);
     }
     let start = format!("start the server in {to} on all addresses, not only on loopback");
     let remedy = if probe == path.probe {
@@ -322,27 +281,23 @@ fn no_listener(path: &Path, evidence: &Evidence, to: &str) -> Cause {
     } else {
         format!("{start}, or correct the target port of service {}", path.to)
     };
-    Cause::new(
+    Problem::new(
         "no_listener",
         format!("the probe was delivered, but nobody listens on {probe} in {to}"),
         remedy,
     )
 }
 
-fn delivered(path: &Path, evidence: &Evidence, to: &str) -> Cause {
-    let problem = evidence
-        .blocked_path
-        .as_ref()
-        .map(Cause::from)
-        .or_else(|| evidence.problem(&[ProblemCode::ChecksumOffload]))
-        .or_else(|| evidence.quality_problem(path, &[ProblemCode::PacketLoss]).map(Cause::from));
+fn delivered(path: &Path, evidence: &Evidence, to: &str) -> Problem {
+    let of_node = evidence.problem(&[ProblemCode::ChecksumOffload, ProblemCode::PacketLoss]);
+    let problem = evidence.blocked_path.clone().or(of_node);
     problem.unwrap_or_else(|| {
         let udp = if matches!(path.probe, Probe::Udp(port) if port != dns::PORT) {
             "; most UDP servers do not reply to an empty datagram"
         } else {
             ""
         };
-        Cause::new(
+        Problem::new(
             "no_reply",
             format!("the probe was delivered to {to}, which did not reply{udp}"),
             format!(
@@ -353,7 +308,7 @@ fn delivered(path: &Path, evidence: &Evidence, to: &str) -> Cause {
 }
 
 /// The probe has left its container, and nothing more was seen of it.
-fn lost(path: &Path, evidence: &Evidence, to: &str) -> Cause {
+fn lost(path: &Path, evidence: &Evidence, to: &str) -> Problem {
     let (node, address) = (&path.from.node, path.address);
     let Some(server) = evidence.server(path) else {
         let (message, remedy) = outside::silent(path, evidence, to);
@@ -361,15 +316,14 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Cause {
         return evidence
             .problem(&OF_EGRESS)
             .filter(|_| !has_left)
-            .unwrap_or_else(|| Cause::new("no_reply", message, remedy));
+            .unwrap_or_else(|| Problem::new("no_reply", message, remedy));
     };
-    let loss = evidence.quality_problem(path, &[ProblemCode::PacketLoss]);
-    let problem =
-        evidence.problem(&OF_PATH).or_else(|| evidence.blocked_path.as_ref().or(loss).map(Cause::from));
+    let loss = evidence.problem(&[ProblemCode::PacketLoss]);
+    let problem = evidence.problem(&OF_PATH).or_else(|| evidence.blocked_path.clone()).or(loss);
     problem.unwrap_or_else(|| {
         if evidence.unasked.contains(&server.node) {
             let message = format!("the probe left node {node}, and node {} cannot be asked what became of it", server.node);
-            return Cause::new("node_not_asked", message, format!("start the agent there if it is stopped, and run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}"));
+            return Problem::new("node_not_asked", message, format!("start the agent there if it is stopped, and run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}"));
         }
         let message = format!("the probe left node {node}, and did not arrive at node {}", server.node);
         let remedy = if path.network.encrypted {
@@ -377,6 +331,6 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Cause {
         } else {
             "check the firewalls between the two hosts, and run `overlay check`"
         };
-        Cause::new("lost_on_underlay", message, remedy)
+        Problem::new("lost_on_underlay", message, remedy)
     })
 }

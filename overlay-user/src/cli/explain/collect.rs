@@ -6,19 +6,20 @@ use anyhow::Result;
 use overlay_api::{
     client::{ClientError, segment},
     types::{
-        ConnectionList, ConnectionQuery, EndpointInfo, Ping, PolicyInfo, Status, TraceReport, TraceStart,
+        ConnectionList, ConnectionQuery, EndpointInfo, NodeInfo, Ping, PolicyInfo, Problem, Status,
+        TraceReport, TraceStart,
     },
 };
 use overlay_host::traffic::{Outcome, Probe};
 use overlay_model::names::Named as _;
-use overlay_model::problem::Setup;
+use overlay_model::problem::{ProblemCode, Setup};
 use tokio::time::sleep;
 
 use super::{
     evidence::{Evidence, Labels},
     local,
     path::{Directory, Path, contains},
-    probe::{Observation, Prober, Request},
+    probe::{Prober, Request},
     traces::Traces,
 };
 use crate::cli::{agents::Agents, container, flows::Nodes, output::print_error};
@@ -41,12 +42,7 @@ const TRACED_RANGES: u32 = 128;
 const TRACE_SECONDS: u64 = 30;
 
 /// The evidence of the first probe that fails, or else of the last.
-pub(super) async fn evidence(
-    agents: &Agents,
-    directory: &Directory,
-    path: &Path,
-    name: &str,
-) -> Result<Evidence> {
+pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path) -> Result<Evidence> {
     let probe = async |client: Prober<'_>| {
         let mut evidence = probe_servers(agents, path, client).await?;
         let has_replied = evidence.client.outcome == Outcome::Replied;
@@ -60,16 +56,22 @@ pub(super) async fn evidence(
         if path.node.is_some() || has_losses || !has_replied && evidence.needs_trace(path) {
             evidence.kernel = trace(agents, path, &evidence, client).await;
         }
-        if has_replied && let Some(seen) = try_full_size(agents, path, client).await? {
-            (evidence.black_hole, evidence.path_mtu) = (seen.black_hole, seen.path_mtu);
+        // A server that accepts no further connection leaves this stage untested.
+        let full_size =
+            async |probe| client.run(Request::FullSize(path.address, probe)).await.unwrap_or_default().size;
+        if has_replied && matches!(path.probe, Probe::Tcp(_)) && !evidence.losses.stalls {
+            evidence.segments = full_size(path.probe).await;
+        }
+        if has_replied && evidence.segments.black_hole.is_none() && may_ping(agents, path).await? {
+            evidence.pings = full_size(Probe::Echo).await;
         }
         if let Prober::Local(interface, _) = client {
-            local::examine(path, name, interface, &mut evidence)?;
+            local::examine(path, interface, &mut evidence)?;
         }
         Ok(evidence)
     };
     let mut evidence = Prober::with(agents, &path.from, probe).await?;
-    evidence.problems = agents.problems(&path.from.node).await?;
+    evidence.problems = problems(agents, path, &path.from.node, evidence.client.mtu).await?;
     if evidence.client.outcome != Outcome::Replied {
         evidence.detour =
             evidence.client.frames.next_hop.as_ref().and_then(|mac| directory.detour(path, mac));
@@ -119,17 +121,38 @@ async fn trace(agents: &Agents, path: &Path, evidence: &Evidence, client: Prober
     report
 }
 
-/// Echo requests stand in for other probes only without policies, which would list them as denied.
-async fn try_full_size(agents: &Agents, path: &Path, client: Prober<'_>) -> Result<Option<Observation>> {
+/// Pings stand in for other probes only if no policy applies to either end, which would list them as denied.
+async fn may_ping(agents: &Agents, path: &Path) -> Result<bool> {
     // The programs reply for a VIP and for the gateway.
     let is_ours = path.service.is_some() || path.servers.is_empty() && contains(&path.network, path.address);
-    if is_ours
-        || path.probe != Probe::Echo && !agents.home.get::<Vec<PolicyInfo>>("/v1/policies").await?.is_empty()
-    {
-        return Ok(None);
-    }
-    // An earlier version in a node's pod does not know the request.
-    Ok(client.run(Request::FullSize(path.address)).await.ok())
+    let policies: Vec<PolicyInfo> = agents.home.get("/v1/policies").await?;
+    let applies = |policy: &PolicyInfo, end: &EndpointInfo| {
+        // An agent knows no remote pod, and lists only the first few subjects.
+        let all = policy.matches.first().filter(|all| all.count == all.endpoints.len());
+        let is_subject = all.is_none_or(|all| all.endpoints.iter().any(|name| name == container::name(end)));
+        agents.kubernetes.is_some()
+            || policy.text.has_rules() && policy.text.network == end.network && is_subject
+    };
+    let is_free = |end| !policies.iter().any(|policy| applies(policy, end));
+    Ok(!is_ours && (path.probe == Probe::Echo || path.servers.iter().chain([&path.from]).all(is_free)))
+}
+
+/// The problems of a node that may concern this path. `mtu` is the client's.
+async fn problems(agents: &Agents, path: &Path, node: &str, mtu: u32) -> Result<Vec<Problem>> {
+    let mut peers: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
+    peers.retain(|peer| peer.name != node && path.servers.iter().any(|server| server.node == peer.name));
+    let mut problems = agents.problems(node).await?;
+    problems.retain_mut(|Problem { code, fix, .. }| {
+        // The node's own remedy would open the firewall for all traffic.
+        if code == ProblemCode::EgressBlocked.as_str() {
+            *fix = format!("unless that is intended, let it forward {} to {}", path.probe, path.address);
+        }
+        let is_narrow = |peer: &NodeInfo| peer.mtu.is_some_and(|own| u32::from(own) < mtu);
+        (code != ProblemCode::VtepMtu.as_str() || peers.iter().any(is_narrow))
+            && (code != ProblemCode::PacketLoss.as_str()
+                || peers.iter().any(|peer| peer.loss_percent > Some(0)))
+    });
+    Ok(problems)
 }
 
 /// The policy from the labels of a Swarm service or a container that has dropped the probe, if that is the case.
@@ -260,7 +283,7 @@ async fn examine_server(agents: &Agents, path: &Path, evidence: &mut Evidence) -
         Err(error) => evidence.is_withdrawn = matches!(error, ClientError::Refused { status: 404, .. }),
     }
     if !evidence.unasked.contains(&server.node) {
-        evidence.problems.extend(agents.problems(&server.node).await.unwrap_or_default());
+        evidence.problems.extend(problems(agents, path, &server.node, 0).await.unwrap_or_default());
     }
     Ok(())
 }

@@ -1,14 +1,14 @@
 //! Resolves a DNS name as the client's container does.
 
-use std::net::IpAddr;
+use std::{fs, net::IpAddr};
 
 use anyhow::{Context as _, Result};
-use overlay_api::types::EndpointInfo;
+use overlay_api::types::{EndpointInfo, Problem};
 use overlay_dns::{Failure, Found, lookup};
 use tokio::net::lookup_host;
 
 use super::{
-    cause::{Cause, Caveat},
+    cause::{NOT_RESOLVED, caveat},
     processes::Processes,
 };
 use crate::cli::{
@@ -16,12 +16,11 @@ use crate::cli::{
     container::{self, Interface},
 };
 
-/// The result of a lookup.
-pub(super) enum Resolved {
-    Name(Name),
-    /// This resolver has not replied, so the path to it is to be explained.
-    Silent(IpAddr),
-    Failed(Cause),
+/// A failed lookup.
+pub(super) struct Unresolved {
+    pub(super) cause: Problem,
+    /// The resolver, if it has not replied, so that the path to it is to be explained.
+    pub(super) silent: Option<IpAddr>,
 }
 
 /// A name that has an address.
@@ -29,16 +28,10 @@ pub(super) struct Name {
     pub(super) address: IpAddr,
     /// Its IPv6 address, if it has both and the container may prefer that.
     pub(super) ipv6: Option<IpAddr>,
-    /// Where the address is from, unless that is the name itself in DNS.
-    pub(super) origin: Option<String>,
+    /// Where the address is from.
+    pub(super) origin: String,
     /// What delays or breaks the lookups of the container's own processes.
-    pub(super) caveats: Vec<Caveat>,
-}
-
-impl Name {
-    const fn new(address: IpAddr, origin: Option<String>) -> Self {
-        Self { address, ipv6: None, origin, caveats: Vec::new() }
-    }
+    pub(super) caveats: Vec<Problem>,
 }
 
 /// Whether a name that the cluster does not know is meant for DNS.
@@ -46,88 +39,79 @@ pub(super) fn is_domain(name: &str) -> bool {
     (name.contains('.') || name == "localhost") && !name.contains('/') && name.parse::<IpAddr>().is_err()
 }
 
-pub(super) async fn resolve(agents: &Agents, client: &EndpointInfo, name: &str) -> Result<Resolved> {
+/// Without `is_in_dns`, only a resolver of the container's own can know the name, so the host's is not asked.
+pub(super) async fn resolve(
+    agents: &Agents,
+    client: &EndpointInfo,
+    name: &str,
+    is_in_dns: bool,
+) -> Result<Result<Name, Unresolved>> {
     let [is_v4, is_v6] = ['.', ':'].map(|mark| container::addresses(client).any(|ip| ip.contains(mark)));
+    let plain = |address, origin| Ok(Ok(Name { address, ipv6: None, origin, caveats: Vec::new() }));
     if agents.kubernetes.is_some() {
         let found =
             lookup_host((name, 0)).await.ok().and_then(|mut all| all.find(|at| at.is_ipv4() == is_v4));
         let found = found.with_context(|| format!("cannot resolve {name} here; give its address"))?;
-        return Ok(Resolved::Name(Name::new(found.ip(), None)));
+        return plain(found.ip(), "the resolver of this machine".to_owned());
     }
     let Interface { namespace, .. } = Interface::find(&agents.home, client).await?;
     let (from, processes) = (container::name(client), Processes::of(&namespace)?);
     let [hosts, resolv_conf, nsswitch] =
         ["hosts", "resolv.conf", "nsswitch.conf"].map(|file| processes.etc_file(client, file));
-    let unused = |source| {
-        is_bypassed(&String::from_utf8_lossy(&nsswitch.bytes), source, name).then(|| Caveat {
-            warning: format!(
-                "by the `hosts:` line of the nsswitch.conf of {from}, a lookup may never get to `{source}`"
-            ),
-            remedy: "write `hosts: files dns` there".to_owned(),
-        })
-    };
-    if let Some(address) = in_hosts(&String::from_utf8_lossy(&hosts.bytes), name, is_v4) {
-        let found = Name::new(address, Some(format!("the hosts file of {from}")));
-        return Ok(Resolved::Name(Name { caveats: unused("files").into_iter().collect(), ..found }));
+    if let Some(address) = in_hosts(&hosts.text, name, is_v4) {
+        return plain(address, format!("the hosts file of {from}"));
     }
-    let ask = |is_v4| namespace.enter(|| Ok(lookup(&resolv_conf.bytes, name, is_v4)));
+    if !is_in_dns && fs::read_to_string("/etc/resolv.conf").is_ok_and(|text| text == resolv_conf.text) {
+        let message = format!("{from} cannot resolve {name}: it has no resolver of its own");
+        let cause = Problem::new(NOT_RESOLVED, message, "");
+        return Ok(Err(Unresolved { cause, silent: None }));
+    }
+    let ask = |is_v4| namespace.enter(|| Ok(lookup(resolv_conf.text.as_bytes(), name, is_v4)));
     let Found { address, name: found, silent } = match ask(is_v4)? {
         Ok(found) => found,
-        Err(Failure::Silent(resolver)) if !resolver.is_loopback() => return Ok(Resolved::Silent(resolver)),
-        Err(failure) => return Ok(Resolved::Failed(of_failure(failure, from, name, &resolv_conf.bytes))),
+        Err(failure) => return Ok(Err(of_failure(&failure, from, name))),
     };
     // Most resolvers ask for both families, and wait for both responses.
     let other = (is_v4 && silent.is_none()).then(|| ask(false)).transpose()?;
     let caveats = [
-        unused("dns"),
-        resolv_conf.denied_uid.map(|uid| Caveat {
-            warning: format!("the processes of user {uid} in {from} may not read /etc/resolv.conf, so they resolve no name"),
-            remedy: "give that file the mode 644".to_owned(),
+        is_bypassed(&nsswitch.text, "dns", name).then(|| {
+            caveat(format!("the nsswitch.conf of {from} may skip DNS"), "write `hosts: files dns` there")
         }),
-        silent.map(|resolver| Caveat {
-            warning: format!("{resolver}, an earlier resolver of {from}, does not reply, so each lookup waits for a timeout"),
-            remedy: format!("remove it from the resolv.conf of {from}, or see `overlay explain {from} {resolver} 53/udp`"),
+        resolv_conf.denied_uid.map(|uid| {
+            caveat(format!("user {uid} in {from} may not read /etc/resolv.conf"), "give it the mode 644")
         }),
-        matches!(other, Some(Err(Failure::Silent(_)))).then(|| Caveat {
-            warning: format!("the resolver of {from} does not reply to the AAAA query for it, so lookups wait for a timeout or fail"),
-            remedy: "use another resolver, or set `options no-aaaa` in resolv.conf".to_owned(),
+        silent.map(|resolver| {
+            let warning = format!("{resolver}, an earlier resolver of {from}, does not reply");
+            caveat(warning, "remove it from that resolv.conf, because each lookup waits for it")
+        }),
+        matches!(other, Some(Err(Failure::Silent(_)))).then(|| {
+            let warning = format!("the resolver of {from} ignores the AAAA query, so lookups wait or fail");
+            caveat(warning, "use another resolver, or set `options no-aaaa` in resolv.conf")
         }),
     ];
-    let origin = format!("the search list and ndots in the resolv.conf of {from}, as {found}");
-    Ok(Resolved::Name(Name {
-        address,
-        ipv6: other.and_then(Result::ok).map(|found| found.address).filter(|_| is_v6),
-        origin: (found != name).then_some(origin),
-        caveats: caveats.into_iter().flatten().collect(),
-    }))
+    let ipv6 = if is_v6 { other.and_then(Result::ok).map(|found| found.address) } else { None };
+    let origin = if found == name { "DNS".to_owned() } else { format!("the search list, as {found}") };
+    Ok(Ok(Name { address, ipv6, origin, caveats: caveats.into_iter().flatten().collect() }))
 }
 
-fn of_failure(failure: Failure, from: &str, name: &str, resolv_conf: &[u8]) -> Cause {
-    let has_resolver =
-        String::from_utf8_lossy(resolv_conf).lines().any(|line| line.starts_with("nameserver"));
-    let (message, remedy) = match failure {
-        Failure::Silent(resolver) => (
-            if has_resolver {
-                format!("the resolver of {from} is {resolver}, its own loopback address, where no server replies")
-            } else {
-                format!("the resolv.conf of {from} is missing or has no nameserver line")
-            },
-            format!("name a resolver that it can reach in the resolv.conf of {from}"),
-        ),
-        Failure::Unknown(resolver) => (
-            format!("the resolver of {from}, {resolver}, has no address for {name}"),
-            "check the name, and the `nameserver` and `search` lines of the container's resolv.conf".to_owned(),
-        ),
-        Failure::Truncated(resolver) => (
-            format!("the resolver of {from}, {resolver}, truncates its response for {name}, and does not reply over TCP"),
-            format!("open TCP port 53 to it; `overlay explain {from} {resolver} 53` follows that path"),
-        ),
-        Failure::Refused(resolver, code) => (
-            format!("the resolver of {from}, {resolver}, replies to the query for {name} with \"{code}\""),
-            "check whom that resolver serves, and its upstream servers; a network's DNS forwards only with egress, and if the policies allow 53/udp".to_owned(),
-        ),
+fn of_failure(failure: &Failure, from: &str, name: &str) -> Unresolved {
+    let mut silent = None;
+    let (resolver, fault, remedy) = match failure {
+        Failure::Silent(ip) if ip.is_loopback() => {
+            (ip, "is its own loopback address, and does not reply", "name another in its resolv.conf")
+        }
+        Failure::Silent(ip) => {
+            silent = Some(*ip);
+            (ip, "does not reply", "check the upstream servers of that resolver")
+        }
+        Failure::Unknown(ip) => (ip, "has no address for it", "check the name, and that resolv.conf"),
+        Failure::Truncated(ip) => (ip, "truncates the response, and ignores TCP", "open TCP port 53 to it"),
+        Failure::Refused(ip, why) => {
+            (ip, &*format!("replies: {why}"), "correct that, or use another resolver")
+        }
     };
-    Cause::new("not_resolved", message, remedy)
+    let message = format!("{from} cannot resolve {name}: its resolver {resolver} {fault}");
+    Unresolved { cause: Problem::new(NOT_RESOLVED, message, remedy), silent }
 }
 
 /// The first address of a name in a hosts file.

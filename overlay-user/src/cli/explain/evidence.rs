@@ -1,10 +1,10 @@
 //! What the client and the nodes have seen of a probe.
 
-use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use overlay_api::types::{EndpointInfo, Flow, FlowVerdict, Problem, TraceReport};
 use overlay_common::{DropReason, MacAddr};
-use overlay_host::traffic::{BlackHole, Losses, Outcome, Probe};
+use overlay_host::traffic::{BlackHole, FullSize, Losses, Outcome, Probe};
 use overlay_model::names::Named as _;
 use overlay_model::{cluster::policy::PolicyText, problem::Setup};
 
@@ -37,18 +37,15 @@ pub(super) struct Evidence {
     pub(super) setup: Setup,
     /// What the kernels have seen of a repeated probe.
     pub(super) kernel: TraceReport,
-    /// The loss of large packets on a path that works otherwise.
-    pub(super) black_hole: Option<BlackHole>,
-    pub(super) path_mtu: Option<u16>,
-    pub(super) loses_fragments: bool,
-    /// How long the host tracks an idle connection, if the client's first keepalive comes later.
-    pub(super) short_timeout: Option<Duration>,
+    /// The full-size packets: TCP segments to the server, and pings, whose replies are as large.
+    pub(super) segments: FullSize,
+    pub(super) pings: FullSize,
     /// Who replies for an external destination on the host's link.
     pub(super) arp_replies: BTreeSet<MacAddr>,
     /// The repetitions of a probe that got its reply.
     pub(super) losses: Losses,
-    /// The variable that makes the client's processes use a proxy for the destination.
-    pub(super) proxy_variable: Option<String>,
+    /// The faults that the probe has escaped.
+    pub(super) caveats: Vec<Problem>,
     /// Whether the client has lost its address in the destination's family.
     pub(super) lacks_address: bool,
     /// What the client's host gets from a silent external destination: for the same probe, and for a ping.
@@ -78,6 +75,11 @@ impl Evidence {
             .iter()
             .find(was_chosen)
             .or_else(|| path.servers.first().filter(|_| path.service.is_none()))
+    }
+
+    /// The loss of large pings, unless a clamped MSS keeps the connection's segments below their size.
+    pub(super) fn lost_pings(&self) -> Option<BlackHole> {
+        self.pings.black_hole.filter(|hole| self.segments.passed.is_none_or(|length| length > hole.longest))
     }
 
     pub(super) fn dropped(&self) -> Option<&Flow> {

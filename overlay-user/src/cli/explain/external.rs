@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_api::types::{
-    EndpointInfo, Flow, FlowVerdict, NodeInfo, NodeState, Retransmitted, TraceReport, TraceStart,
+    EndpointInfo, Flow, FlowVerdict, NodeInfo, NodeState, Problem, Retransmitted, TraceReport, TraceStart,
     TracedPacket,
 };
 use overlay_model::problem::ProblemCode;
@@ -15,8 +15,8 @@ use overlay_util::words::{list, quoted};
 use tokio::time::sleep;
 
 use super::{
-    Explanation,
-    cause::{self, Cause, drops, kernel},
+    Explanation, Stage,
+    cause::{self, drops, kernel},
     path::{Directory, contains},
     traces::Traces,
 };
@@ -89,14 +89,14 @@ pub(super) async fn run(
             "{client} is in the subnet of network {}, so the server looks for it there, and sends no reply through the gateway",
             network.name
         );
-        cause = Cause::new(ProblemCode::SubnetInUse.as_str(), message, ProblemCode::SubnetInUse.remedy());
+        cause = Problem::new(ProblemCode::SubnetInUse.as_str(), message, ProblemCode::SubnetInUse.remedy());
     }
     let to = service.map_or_else(|| to.clone(), |service| format!("{} at {to}", service.name));
-    Ok(Explanation {
-        flows,
-        kernel: report,
-        ..Explanation::new(format!("{client}, an external client"), to, cause)
-    })
+    let mut found = Explanation::new(format!("{client}, an external client"), to, cause);
+    if found.is_reached() && !report.untraced.is_empty() {
+        found.stages.connect = Stage::NotTested(Some("the client's acknowledgement was not traced".into()));
+    }
+    Ok(Explanation { flows, kernel: report, ..found })
 }
 
 /// The node at which the client's packets arrive.
@@ -120,7 +120,7 @@ async fn entry_node(agents: &Agents, directory: &Directory, to: &str) -> Result<
     Ok(own.context("this node is not in the cluster; see `overlay status`")?.name)
 }
 
-fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &[Flow]) -> Cause {
+fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &[Flow]) -> Problem {
     let flow = flows.iter().find(|flow| flow.verdict == FlowVerdict::Dropped);
     if let Some(cause) = kernel::behind_own_drop(&report.packets).or_else(|| Some(dropped(flow?, client, to)))
     {
@@ -128,7 +128,7 @@ fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &
     }
     let retransmits = report.packets.iter().find_map(|packet| packet.retransmits);
     // An asymmetric route of the main table is usually meant, unless the client does not acknowledge the reply.
-    let is_meant = |(packet, _): &(&TracedPacket, Cause)| {
+    let is_meant = |(packet, _): &(&TracedPacket, Problem)| {
         packet.is_host
             && packet.fault.is_none()
             && packet.routed_by.is_none()
@@ -143,25 +143,25 @@ fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &
             return unacknowledged(segments, reply, report);
         }
         let message = format!("{client} reaches {to}: {}", kernel::describe(reply));
-        return Cause { code: cause::REACHED.to_owned(), message, remedy: None };
+        return Problem::new(cause::REACHED, message, "");
     }
     match report.packets.last() {
-        Some(last) if last.is_delivered && !last.is_reply => Cause::new(
+        Some(last) if last.is_delivered && !last.is_reply => Problem::new(
             "no_reply",
             format!("{} to its socket, and the server has sent no reply", kernel::describe(last)),
             format!("check whether the server's own access list admits {client}"),
         ),
-        Some(last) => Cause::new(
+        Some(last) => Problem::new(
             "no_reply",
             format!("no reply has left node {node}, and the cause is unknown; last seen: {}", kernel::describe(last)),
             "run `overlay check`, and `overlay explain` from a container of that node to the server",
         ),
-        None if flows.is_empty() && report.untraced.is_empty() => Cause::new(
+        None if flows.is_empty() && report.untraced.is_empty() => Problem::new(
             "not_seen",
             format!("no packet from {client} to {to} has arrived"),
             "if the client has sent one, check its address as the node sees it, and the firewalls and security groups before the node",
         ),
-        None => Cause::new(
+        None => Problem::new(
             "not_traced",
             "the cause is unknown, because netfilter has reported no packet; the programs may balance this port".to_owned(),
             format!("run `overlay flows --cluster --follow --from {client}`"),
@@ -170,11 +170,11 @@ fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &
 }
 
 /// The reply has left the node, and the server retransmits.
-fn unacknowledged(segments: Retransmitted, reply: &TracedPacket, report: &TraceReport) -> Cause {
+fn unacknowledged(segments: Retransmitted, reply: &TracedPacket, report: &TraceReport) -> Problem {
     let client = reply.client.ip();
     if segments == Retransmitted::Handshake {
         let message = format!("{}, and {client} does not acknowledge it", kernel::describe(reply));
-        return Cause::new(
+        return Problem::new(
             "reply_lost",
             message,
             format!("check the routers and firewalls on the path back to {client}"),
@@ -184,10 +184,10 @@ fn unacknowledged(segments: Retransmitted, reply: &TracedPacket, report: &TraceR
     let suspects: Vec<_> = report.packets.iter().flat_map(|packet| &packet.suspects).collect();
     let remedy =
         if suspects.is_empty() { cause::SIZE_REMEDY.to_owned() } else { format!("check {}", list(suspects)) };
-    Cause::new("large_packets_lost", message, remedy)
+    Problem::new(cause::LARGE_PACKETS_LOST, message, remedy)
 }
 
-fn dropped(flow: &Flow, client: IpAddr, to: &str) -> Cause {
+fn dropped(flow: &Flow, client: IpAddr, to: &str) -> Problem {
     let (node, code) = (&flow.node, flow.reason.as_deref().unwrap_or_default());
     let (message, remedy) = if flow.policy.is_some() {
         drops::of_policy(flow, &client.to_string(), flow.destination.name.as_deref().unwrap_or(to), None)
@@ -195,5 +195,5 @@ fn dropped(flow: &Flow, client: IpAddr, to: &str) -> Cause {
         let message = drops::describe(node, code);
         (message, "see `overlay publish list`, and `overlay service show` for that port's service".to_owned())
     };
-    Cause::new(code, message, remedy)
+    Problem::new(code, message, remedy)
 }

@@ -5,36 +5,31 @@ use std::{
     io,
     net::{IpAddr, Ipv4Addr, UdpSocket},
     thread,
-    time::Duration,
 };
 
 use anyhow::Result;
 use overlay_common::{MacAddr, header::protocol};
 use overlay_host::{
-    netlink::{lookup::Lookup, sysctl},
+    netlink::lookup::Lookup,
     traffic::{Outcome, Probe, arp_replies, is_assigned, loses_fragments},
 };
 
-use super::{evidence::Evidence, path::Path, processes::Processes};
+use super::{cause::caveat, evidence::Evidence, path::Path};
 use crate::cli::container::{self, Interface};
 
-/// `name` is the destination as the client knows it.
-pub(super) fn examine(path: &Path, name: &str, interface: &Interface, evidence: &mut Evidence) -> Result<()> {
+pub(super) fn examine(path: &Path, interface: &Interface, evidence: &mut Evidence) -> Result<()> {
     let (namespace, to) = (&interface.namespace, path.address);
     if evidence.client.outcome != Outcome::Replied {
         let own = container::addresses(&path.from).filter_map(|ip| ip.parse::<IpAddr>().ok());
         let mut own = own.filter(|ip| ip.is_ipv4() == to.is_ipv4());
         evidence.lacks_address = own.all(|ip| namespace.enter(|| is_assigned(ip)).is_ok_and(|has| !has));
         compare_with_host(path, evidence);
-    } else if let Probe::Tcp(_) = path.probe {
-        evidence.proxy_variable = Processes::of(namespace)?.proxy_variable(name, to);
-        let keepalive = namespace.enter(|| Ok(sysctl::get("ipv4/tcp_keepalive_time")))?;
-        let timeout =
-            sysctl::get("netfilter/nf_conntrack_tcp_timeout_established").filter(|_| path.is_external());
-        evidence.short_timeout =
-            timeout.filter(|timeout| Some(*timeout) < keepalive).map(Duration::from_secs);
-    } else if evidence.path_mtu.is_some() && path.probe != Probe::Echo {
-        evidence.loses_fragments = namespace.enter(|| loses_fragments(to)).unwrap_or_default();
+    } else if evidence.pings.passed.is_some()
+        && matches!(path.probe, Probe::Udp(_))
+        && namespace.enter(|| loses_fragments(to)).unwrap_or_default()
+    {
+        let warning = "fragmented echo requests get no reply, so large datagrams are probably lost too";
+        evidence.caveats.push(caveat(warning.to_owned(), "find the firewall or NAT that drops fragments"));
     }
     Ok(())
 }

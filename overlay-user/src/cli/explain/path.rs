@@ -84,13 +84,16 @@ impl Directory {
             && resolve(&self.services, text).all.is_empty()
     }
 
-    /// Whether only the DNS server of a network gives an endpoint or a service this name.
-    pub(super) fn is_in_dns(&self, text: &str) -> bool {
-        let (endpoints, services) = (resolve(&self.endpoints, text), resolve(&self.services, text));
-        let of_services = services.all.iter().map(|service| &service.network);
-        let mut networks = endpoints.all.iter().map(|endpoint| &endpoint.network).chain(of_services);
-        endpoints.kind.into_iter().chain(services.kind).min() == Some(Kind::Dns)
-            && networks.any(|name| self.networks.iter().any(|network| network.dns && network.name == *name))
+    /// Whether a client could look this name up. An ID or `PROJECT/SERVICE` is a name only in commands.
+    pub(super) fn is_host_name(&self, text: &str) -> bool {
+        let kind = resolve(&self.endpoints, text).kind.or(resolve(&self.services, text).kind);
+        !text.contains('/') && !matches!(kind, None | Some(Kind::Id | Kind::Task))
+    }
+
+    /// Whether an endpoint or a service with this name has the address.
+    pub(super) fn has_address(&self, text: &str, ip: IpAddr) -> bool {
+        resolve(&self.endpoints, text).all.iter().any(|endpoint| endpoint.has_address(ip))
+            || resolve(&self.services, text).all.iter().any(|service| service.has_address(ip))
     }
 
     /// Whether this is an address outside all networks.

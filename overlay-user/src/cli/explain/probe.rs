@@ -8,8 +8,7 @@ use overlay_api::{
     types::{EndpointInfo, TraceStart, TracedPacket},
 };
 use overlay_bpf::KernelDrops;
-use overlay_host::netlink::container::Container;
-use overlay_host::traffic::{BlackHole, Losses, Outcome, Probe, Tap, black_hole, is_assigned, path_mtu};
+use overlay_host::traffic::{FullSize, Losses, Outcome, Probe, Tap, is_assigned};
 use serde::{Deserialize, Serialize};
 use tokio::{select, signal::ctrl_c};
 
@@ -38,11 +37,12 @@ pub(super) enum Request {
     Traced(IpAddr, Probe, u16),
     /// The same probe from several source ports.
     Repeated(IpAddr, Probe),
-    FullSize(IpAddr),
+    FullSize(IpAddr, Probe),
 }
 
 /// What was seen inside the container.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Observation {
     /// Whether its interface is up.
     pub(super) is_up: bool,
@@ -51,23 +51,14 @@ pub(super) struct Observation {
     pub(super) outcome: Outcome,
     pub(super) source_port: u16,
     pub(super) frames: Frames,
-    #[serde(default)]
     pub(super) packets: Vec<TracedPacket>,
-    #[serde(default)]
-    pub(super) black_hole: Option<BlackHole>,
-    #[serde(default)]
-    pub(super) path_mtu: Option<u16>,
-    #[serde(default)]
+    #[serde(flatten)]
+    pub(super) size: FullSize,
     pub(super) losses: Losses,
     /// The MTU of its interface.
-    #[serde(default)]
     pub(super) mtu: u32,
     /// The name of its interface.
-    #[serde(default)]
     pub(super) ifname: Option<String>,
-    /// The larger MTU of a bridge port inside it, as with Docker in Docker.
-    #[serde(default)]
-    pub(super) nested_mtu: Option<u32>,
 }
 
 /// Access to one container's namespace.
@@ -107,15 +98,8 @@ impl Prober<'_> {
             Self::Local(Interface { namespace, link }, name) => {
                 let seen =
                     namespace.enter(|| request.send(&link.name, name)).context("cannot send the probe")?;
-                let links = Container::connect(namespace)?.links().await?;
-                let nested = links.iter().find(|other| other.controller.is_some() && other.mtu > link.mtu);
-                Ok(Observation {
-                    is_up: link.operational,
-                    ifname: Some(link.name.clone()),
-                    mtu: link.mtu,
-                    nested_mtu: nested.map(|nested| nested.mtu),
-                    ..seen
-                })
+                let ifname = Some(link.name.clone());
+                Ok(Observation { is_up: link.operational, ifname, mtu: link.mtu, ..seen })
             }
             Self::Pod(pod, from) => {
                 let words = request.words();
@@ -140,7 +124,7 @@ impl Request {
                 vec![to.to_string(), probe.to_string(), format!("--traced={port}")]
             }
             Self::Repeated(to, probe) => vec![to.to_string(), probe.to_string(), "--repeated".to_owned()],
-            Self::FullSize(to) => vec![to.to_string(), "--full-size".to_owned()],
+            Self::FullSize(to, probe) => vec![to.to_string(), probe.to_string(), "--full-size".to_owned()],
         }
     }
 
@@ -167,11 +151,9 @@ impl Request {
             Self::Repeated(to, probe) => {
                 Ok(Observation { losses: probe.repeat(to), ..Observation::default() })
             }
-            Self::FullSize(to) => Ok(Observation {
-                black_hole: black_hole(to)?,
-                path_mtu: path_mtu(to).ok(),
-                ..Observation::default()
-            }),
+            Self::FullSize(to, probe) => {
+                Ok(Observation { size: probe.full_size(to)?, ..Observation::default() })
+            }
         }
     }
 }
@@ -197,7 +179,7 @@ pub(in crate::cli) async fn send_probe(client: &Client, args: &SendProbe) -> Res
     let request = args.to.map_or(Request::Nothing, |to| match args.traced {
         Some(port) => Request::Traced(to, args.port, port),
         None if args.repeated => Request::Repeated(to, args.port),
-        None if args.full_size => Request::FullSize(to),
+        None if args.full_size => Request::FullSize(to, args.port),
         None => Request::Probe(to, args.port),
     });
     let interface = Interface::find(client, endpoint).await?;

@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::future::join_all;
 use overlay_api::{
-    client::ATTACH_TIMEOUT,
+    client::{ATTACH_TIMEOUT, ClientError},
     types::{EndpointInfo, TraceQuery, TraceReport, TraceStart},
 };
 
@@ -48,7 +48,14 @@ impl<'a> Traces<'a> {
         let start_on = async |node: &&str| {
             let endpoints = endpoints.get(node).cloned().unwrap_or_default();
             let start = TraceStart { node: Some((*node).to_owned()), id, endpoints, ..start.clone() };
-            agents.of(node).post("/v1/traces", &start, &[], ATTACH_TIMEOUT).await
+            let mut waits = 0..2;
+            loop {
+                match agents.of(node).post("/v1/traces", &start, &[], ATTACH_TIMEOUT).await {
+                    // A busy node starts more slowly than a query may take. The same ID awaits that start.
+                    Err(ClientError::Refused { status: 503, .. }) if waits.next().is_some() => {}
+                    result => break result,
+                }
+            }
         };
         let mut traces = Self { agents, id, running: Vec::new(), untraced: Vec::new() };
         for (node, result) in order.iter().zip(join_all(order.iter().map(start_on)).await) {

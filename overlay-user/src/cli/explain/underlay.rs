@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::Result;
-use overlay_api::types::{NodeInfo, NodeState, Status, TraceStart};
+use overlay_api::types::{NodeInfo, NodeState, Problem, Status, TraceStart};
 use overlay_bpf::KernelDrops;
 use overlay_common::header::protocol;
 use overlay_host::{
@@ -20,7 +20,6 @@ use overlay_host::{
 };
 use overlay_util::words::list;
 
-use super::cause::{Cause, kernel::IS_UNKNOWN};
 use crate::cli::{
     agents::Agents,
     output::print_error,
@@ -46,17 +45,15 @@ struct Peer {
     gossip: Option<u16>,
 }
 
-/// Adds to a cause what this host knows about the path to the server's node, or else to a dead one.
-pub(super) async fn refine(agents: &Agents, cause: Cause, node: Option<&str>) -> Result<Cause> {
+/// The fault behind a cause, if this host finds one on the path to that node.
+pub(super) async fn find(agents: &Agents, cause: &Problem, node: Option<&str>) -> Result<Option<Problem>> {
     if agents.kubernetes.is_some() || !OF_SILENCE.contains(&cause.code.as_str()) {
-        return Ok(cause);
+        return Ok(None);
     }
     let Status { node: own, .. } = agents.home.get("/v1/status").await?;
     let nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
     let peer = || {
-        let is_it =
-            |found: &&NodeInfo| node.map_or(found.state == NodeState::Dead, |node| found.name == node);
-        let found = nodes.iter().find(is_it).filter(|found| found.state != NodeState::This)?;
+        let found = nodes.iter().find(|it| Some(&*it.name) == node && it.state != NodeState::This)?;
         let address: IpAddr = found.vtep.parse().ok()?;
         let mut ips = own.vteps.iter().filter_map(|ip| ip.parse::<IpAddr>().ok());
         let gossip = found.gossip.as_ref().and_then(|at| at.parse::<SocketAddr>().ok());
@@ -71,14 +68,8 @@ pub(super) async fn refine(agents: &Agents, cause: Cause, node: Option<&str>) ->
                 .map(|at| at.port()),
         })
     };
-    let Some((fault, remedy)) = peer().and_then(|peer| peer.examine().ok()?) else { return Ok(cause) };
-    // The node's own problem only guesses at the reason.
-    let message = if cause.code == "way_blocked" {
-        fault
-    } else {
-        format!("{}; {fault}", cause.message.split(IS_UNKNOWN).next().unwrap_or_default())
-    };
-    Ok(Cause::new(&cause.code, message, remedy))
+    let found = peer().and_then(|peer| peer.examine().ok()?);
+    Ok(found.map(|(fault, remedy)| Problem::new(&cause.code, fault, remedy)))
 }
 
 impl Peer {
@@ -168,15 +159,14 @@ impl Peer {
             TraceStart { protocol: protocol::UDP, client_ip: Some(*address), ..TraceStart::default() };
         let (mut inspector, recording) =
             (Inspector::start(self.place.clone(), &start)?, KernelDrops::start());
+        inspector.subjects = ["the incoming gossip", "the outgoing gossip"];
         thread::sleep(GOSSIP_TIME);
         let mut packets =
             inspector.packets(&recording.map(|mut recording| recording.take()).unwrap_or_default());
         packets.retain(|packet| packet.client.port() == port);
         let mut faults = packets.iter().filter_map(|packet| packet.fault.as_ref());
         if let Some(fault) = faults.find(|fault| OF_GOSSIP.contains(&fault.code.as_str())) {
-            let message =
-                fault.message.replace("the probe", &format!("the gossip from {name} (UDP port {port})"));
-            let message = message.replace("the reply", &format!("the gossip to {name} (UDP port {port})"));
+            let message = format!("{} (node {name}, UDP port {port})", fault.message);
             return Ok(Some((message, format!("allow UDP and TCP port {port} between the nodes, on both"))));
         }
         if packets.iter().any(|packet| !packet.is_reply) {

@@ -16,7 +16,7 @@ use overlay_host::{
 use overlay_model::tables::Ifindex;
 use overlay_util::words::is_shell_word;
 
-use super::{Seen, problem};
+use super::Seen;
 
 impl Seen<'_> {
     /// The output device with its name, and the next hop.
@@ -28,10 +28,14 @@ impl Seen<'_> {
     }
 
     pub(super) fn device_fault(&self) -> Option<Problem> {
-        let ((device, name, next_hop), at, what) = (self.next_hop_of_packet()?, self.place.at(), self.what());
+        let ((device, name, next_hop), at, what) = (self.next_hop_of_packet()?, self.place.at(), self.what);
         if is_up(&name).is_ok_and(|is_up| !is_up) {
             let message = format!("{at}, {what} is routed through {name}, which is down");
-            return Some(problem("device_down", message, self.run_there(&format!("ip link set {name} up"))));
+            return Some(Problem::new(
+                "device_down",
+                message,
+                self.run_there(&format!("ip link set {name} up")),
+            ));
         }
         if resolution(device, next_hop) != Resolution::Unanswered {
             return None;
@@ -54,7 +58,7 @@ impl Seen<'_> {
         let remedy = format!(
             "start that host, or correct the route there{or_netmask}; see `ip route get fibmatch {to}`"
         );
-        Some(problem("next_hop_silent", message, remedy))
+        Some(Problem::new("next_hop_silent", message, remedy))
     }
 
     pub(super) fn device_suspects(&self) -> Vec<String> {

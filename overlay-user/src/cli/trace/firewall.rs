@@ -1,17 +1,20 @@
 //! Names the firewall rule that has dropped or translated a packet.
 
-use std::{fs, net::IpAddr};
+use std::net::IpAddr;
 
 use overlay_api::types::{Problem, TracedDnat};
 use overlay_common::{DropReason, header::protocol};
 use overlay_host::{
-    firewall::trace::{Checkpoint, Effect, Headers, RuleId, RuleInfo},
+    firewall::{
+        Legacy,
+        trace::{Checkpoint, Effect, Headers, RuleId, RuleInfo},
+    },
     netlink::sysctl,
     traffic::is_assigned,
 };
 use overlay_util::words::{is_shell_word, list, quoted};
 
-use super::{Place, Seen, problem};
+use super::{Place, Seen};
 
 /// The most rules that are listed as possible causes for one packet.
 const MAX_NAMED_RULES: usize = 3;
@@ -19,7 +22,7 @@ const MAX_NAMED_RULES: usize = 3;
 impl Seen<'_> {
     pub(super) fn dropped_by(&self, rule: &RuleId) -> Problem {
         let info = rule.read().unwrap_or_default();
-        let (at, what, name) = (self.place.at(), self.what(), describe(rule, &info));
+        let (at, what, name) = (self.place.at(), self.what, describe(rule, &info));
         if let Some(reason) = info.reason {
             if let Some(fault) =
                 if reason == DropReason::HostPort { self.diverted() } else { self.untracked() }
@@ -27,12 +30,12 @@ impl Seen<'_> {
                 return fault;
             }
             let message = format!("{at}, {name} drops {}", reason.describe());
-            return problem(reason.name(), message, "see `overlay flows --denied` there");
+            return Problem::new(reason.name(), message, "see `overlay flows --denied` there");
         }
         // REDIRECT drops a packet whose input device has no address, as ours have none.
         if info.effect == Some(Effect::Dnat) {
             let message = format!("{at}, {name} redirects {what} to the host itself, where it is dropped");
-            return problem(
+            return Problem::new(
                 "diverted",
                 message,
                 format!("exempt the containers from that rule, or {}", self.removal(rule, &info)),
@@ -45,21 +48,34 @@ impl Seen<'_> {
         };
         let remedy = match self.accept_command(rule) {
             Some(command) => format!("unless that is intended: {}", self.run_there(&command)),
-            None => format!("allow it in that firewall {at}"),
+            None => self.accept_advice(),
         };
-        problem(code, format!("{at}, {name} {verb} {what}"), remedy)
+        Problem::new(code, format!("{at}, {name} {verb} {what}"), remedy)
     }
 
     pub(super) fn drops_discovery(&self, rule: &RuleId, next_hop: IpAddr) -> Problem {
         let (at, name) = (self.place.at(), describe(rule, &rule.read().unwrap_or_default()));
-        let message = format!(
-            "{at}, {name} drops neighbour discovery, so {} cannot be sent to {next_hop}",
-            self.what()
-        );
-        problem(
+        let message =
+            format!("{at}, {name} drops neighbour discovery, so {} cannot be sent to {next_hop}", self.what);
+        Problem::new(
             "firewall_rule",
             message,
             format!("accept the ICMPv6 types 135 and 136 in that firewall {at}"),
+        )
+    }
+
+    /// Names the traffic to accept, for a firewall whose command is not known.
+    fn accept_advice(&self) -> String {
+        let Headers { protocol: number, source, destination, .. } = self.journey.last;
+        let (client, server) = if self.is_reply { (destination, source) } else { (source, destination) };
+        let port = match number {
+            protocol::TCP => format!("{}/tcp", server.port()),
+            protocol::UDP => format!("{}/udp", server.port()),
+            _ => "ICMP".to_owned(),
+        };
+        let (from, to, at) = (client.ip(), server.ip(), self.place.at());
+        format!(
+            "unless that is intended, allow {port} from {from} to {to} and its replies in that firewall {at}"
         )
     }
 
@@ -103,7 +119,11 @@ impl Seen<'_> {
             let (at, name) = (self.place.at(), describe(&rule, &info));
             let message =
                 format!("{at}, {name} translates the source to {source}, which no device there has");
-            problem("foreign_snat", message, format!("if that rule is stale: {}", self.removal(&rule, &info)))
+            Problem::new(
+                "foreign_snat",
+                message,
+                format!("if that rule is stale: {}", self.removal(&rule, &info)),
+            )
         })
     }
 
@@ -124,9 +144,13 @@ impl Seen<'_> {
     fn untracked(&self) -> Option<Problem> {
         let mut rules = self.passed_rules().chain(self.legacy_rules(self.start()));
         let (rule, info) = rules.find(|(_, info)| info.effect == Some(Effect::Untracks))?;
-        let (at, name, what) = (self.place.at(), describe(&rule, &info), self.what());
+        let (at, name, what) = (self.place.at(), describe(&rule, &info), self.what);
         let message = format!("{at}, {name} exempts {what} from connection tracking, which NAT needs");
-        Some(problem("untracked", message, format!("narrow that rule, or {}", self.removal(&rule, &info))))
+        Some(Problem::new(
+            "untracked",
+            message,
+            format!("narrow that rule, or {}", self.removal(&rule, &info)),
+        ))
     }
 
     /// The fault, if another program's rule has handed a container's packet to this host.
@@ -135,14 +159,14 @@ impl Seen<'_> {
         let (rule, info) = rules.find(|(rule, info)| {
             !rule.is_ours() && matches!(info.effect, Some(Effect::Proxies | Effect::Dnat))
         })?;
-        let (at, name, what) = (self.place.at(), describe(&rule, &info), self.what());
+        let (at, name, what) = (self.place.at(), describe(&rule, &info), self.what);
         let message =
             format!("{at}, {name} diverts {what} to the host itself, whose ports are closed to containers");
         let port = self.journey.last.destination.port();
         let remedy = format!(
             "exempt the containers' subnet from that rule; or list port {port} in egress.allow, which also opens that port of the host"
         );
-        Some(problem("diverted", message, remedy))
+        Some(Problem::new("diverted", message, remedy))
     }
 
     /// The rules of other programs that have changed the packet, or what becomes of it.
@@ -156,7 +180,7 @@ impl Seen<'_> {
                 Effect::Snat => "translates the source of",
                 Effect::Drops | Effect::Rejects | Effect::Dnat => return None,
             };
-            Some(format!("{} {}, which {does} {}", describe(&rule, &info), self.place.at(), self.what()))
+            Some(format!("{} {}, which {does} {}", describe(&rule, &info), self.place.at(), self.what))
         };
         self.passed_rules().filter_map(name).take(MAX_NAMED_RULES).collect()
     }
@@ -190,7 +214,7 @@ impl Seen<'_> {
 
     /// The causes of a drop inside a netfilter hook that nftables does not report.
     pub(super) fn untraced_drop(&self) -> Option<Problem> {
-        let (at, what, hook) = (self.place.at(), self.what(), self.journey.reached.hook());
+        let (at, what, hook) = (self.place.at(), self.what, self.journey.reached.hook());
         let [count, max] =
             ["count", "max"].map(|name| sysctl::get(&format!("netfilter/nf_conntrack_{name}")));
         let is_tracking = matches!(self.journey.reached, Checkpoint::Received | Checkpoint::Created);
@@ -199,7 +223,7 @@ impl Seen<'_> {
                 format!("{at}, the conntrack table is full with {max} entries, so {what} was dropped");
             let remedy =
                 format!("on the host, run: sysctl net.netfilter.nf_conntrack_max={}", max.saturating_mul(2));
-            return Some(problem("conntrack_full", message, remedy));
+            return Some(Problem::new("conntrack_full", message, remedy));
         }
         let stops =
             |(_, info): &(RuleId, RuleInfo)| matches!(info.effect, Some(Effect::Drops | Effect::Rejects));
@@ -213,17 +237,18 @@ impl Seen<'_> {
                 let message = format!(
                     "{at}, {what} was dropped in the {hook} hook, where these rules have dropped packets: {names}"
                 );
-                return Some(problem("firewall_rule", message, format!("allow it in that firewall {at}")));
+                return Some(Problem::new("firewall_rule", message, self.accept_advice()));
             }
         }
-        let ip = if self.journey.first.source.is_ipv4() { "ip" } else { "ip6" };
-        let tables = fs::read_to_string(format!("/proc/thread-self/net/{ip}_tables_names")).ok()?;
-        tables.lines().next()?;
-        let message = format!(
-            "{at}, {what} was dropped in the {hook} hook by no nftables rule, so probably by {ip}tables-legacy"
-        );
-        let command = format!("{ip}tables-legacy-save -c");
-        Some(problem(
+        let legacy = Legacy::of(self.journey.first.source.is_ipv4());
+        if !legacy.is_used() {
+            return None;
+        }
+        let name = legacy.name();
+        let message =
+            format!("{at}, {what} was dropped in the {hook} hook by no nftables rule, so probably by {name}");
+        let command = format!("{}-save -c", legacy.program().unwrap_or(name));
+        Some(Problem::new(
             "firewall_rule",
             message,
             format!("find the rule whose counter grows: {}", self.run_there(&command)),

@@ -6,7 +6,7 @@ use overlay_common::{header::protocol, vxlan};
 use overlay_host::firewall::trace::Headers;
 use overlay_util::words::is_shell_word;
 
-use super::{Place, problem};
+use super::Place;
 
 /// The starts of the reasons that are faults, each with what drops the packet and the remedy. Others, such as `TCP_OLD_DATA`,
 /// also occur while everything works.
@@ -62,7 +62,7 @@ pub(super) fn fault(dropped: &KernelDropped, place: &Place, what: &str) -> Optio
     }
     let [cause, remedy] = [cause, remedy].map(|text| text.replace("DEVICE", device.unwrap_or("the device")));
     let at = place.at();
-    Some(problem(
+    Some(Problem::new(
         "kernel_drop",
         format!("{at}, {what} is dropped by {cause} (drop reason {reason})"),
         format!("{remedy} {at}"),

@@ -18,7 +18,7 @@ use overlay_host::{
 use overlay_util::words::{is_shell_word, list};
 use rustix::io::Errno;
 
-use super::{Seen, problem};
+use super::Seen;
 
 /// The values of `rp_filter` that check sources.
 const STRICT: u64 = 1;
@@ -51,7 +51,7 @@ impl Seen<'_> {
             Some(device_name(route.device?)? + &via)
         };
         let (marked, plain) = (describe(lookup)?, describe(Lookup { mark: 0, ..lookup })?);
-        let (mark, at, what) = (lookup.mark, self.place.at(), self.what());
+        let (mark, at, what) = (lookup.mark, self.place.at(), self.what);
         (marked != plain).then(|| format!("the routing rule for the mark {mark:#x} {at}, which sends {what} through {marked} instead of {plain}"))
     }
 
@@ -71,7 +71,7 @@ impl Seen<'_> {
                 "{}, {ip} is tentative: its duplicate address detection has failed or not ended",
                 self.place.at()
             );
-            problem(
+            Problem::new(
                 "address_tentative",
                 message,
                 "remove the address wherever else it is, and add it again there, or restart the container",
@@ -90,22 +90,22 @@ impl Seen<'_> {
             if lookup.source.is_ipv4() { format!("ipv4/conf/{device}") } else { "ipv6/conf/all".into() };
         if !is_local && sysctl::get(&format!("{setting}/forwarding")) == Some(0) {
             let message =
-                format!("{}, forwarding is off for {device}, where {} arrives", self.place.at(), self.what());
+                format!("{}, forwarding is off for {device}, where {} arrives", self.place.at(), self.what);
             let kept = if lookup.source.is_ipv4() { String::new() } else { ipv6::keep_advertised_routes() };
             let remedy = self.run_there(&format!("sysctl {kept}net/{setting}/forwarding=1"));
-            return Some(problem("not_forwarding", message, remedy));
+            return Some(Problem::new("not_forwarding", message, remedy));
         }
         let filtered = outgoing.is_ok().then(|| self.reverse_path_fault(&device, is_local)).flatten();
-        filtered.or_else(|| Some(self.no_route(self.what(), lookup, &error)))
+        filtered.or_else(|| Some(self.no_route(self.what, lookup, &error)))
     }
 
     fn reverse_path_fault(&self, device: &str, is_local: bool) -> Option<Problem> {
-        let (at, what, source) = (self.place.at(), self.what(), self.journey.first.source.ip());
+        let (at, what, source) = (self.place.at(), self.what, self.journey.first.source.ip());
         let modes = ["all", device].map(|name| sysctl::get(&format!("ipv4/conf/{name}/rp_filter")));
         let mode = modes.into_iter().max()?.filter(|mode| source.is_ipv4() && *mode >= STRICT)?;
         let Ok(back) = self.reverse_lookup(is_local).run() else {
             let message = format!("{at}, rp_filter drops {what}, because there is no route back to {source}");
-            return Some(problem(
+            return Some(Problem::new(
                 "rp_filter",
                 message,
                 format!("add a route to {source} through {device} there"),
@@ -119,7 +119,7 @@ impl Seen<'_> {
             "{at}, strict rp_filter drops {what}: it arrives on {device}, and the route back to {source} uses {other}{}",
             rule.unwrap_or_default()
         );
-        Some(problem(
+        Some(Problem::new(
             "rp_filter",
             message,
             self.run_there(&format!("sysctl net/ipv4/conf/{device}/rp_filter={LOOSE}")),
@@ -140,7 +140,7 @@ impl Seen<'_> {
                 self.place.at()
             );
             let ip = if to.is_ipv4() { "ip" } else { "ip -6" };
-            return problem(
+            return Problem::new(
                 "no_kernel_route",
                 message,
                 self.run_there(&format!("{ip} rule add priority 32766 lookup main")),
@@ -152,7 +152,7 @@ impl Seen<'_> {
                 "{}, there is no route for {what} to {to}: {device} forwards and has accept_ra=1, so it ignores router advertisements",
                 self.place.at()
             );
-            return problem(
+            return Problem::new(
                 "no_kernel_route",
                 message,
                 self.run_there(&format!("sysctl net/ipv6/conf/{device}/accept_ra=2")),
@@ -171,7 +171,7 @@ impl Seen<'_> {
             format!("; the routing rules {priorities} may apply")
         };
         let message = format!("{}, {obstacle} stops {what} to {to}{also}", self.place.at());
-        problem(
+        Problem::new(
             "no_kernel_route",
             message,
             format!("{remedy} there; see `ip rule` and `ip route show table all match {to}`"),

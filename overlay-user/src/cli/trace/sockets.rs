@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use overlay_api::types::{Problem, Retransmitted};
-use overlay_host::{firewall::trace::Checkpoint, host_ports::Sockets, netlink::sysctl};
+use overlay_host::{firewall::trace::Checkpoint, netlink::sysctl};
 use overlay_model::cluster::Protocol;
 use overlay_util::words::list;
 
-use super::{Seen, problem};
+use super::Seen;
 
 /// The counters of drops that have no check of their own.
 const DROP_COUNTERS: [&str; 12] = [
@@ -33,7 +33,7 @@ impl Seen<'_> {
             return self.ignores_echo();
         };
         let (at, port) = (self.place.at(), format!("{}/{protocol}", to.port()));
-        let sockets = Sockets::read();
+        let sockets = self.sockets;
         let listeners: Vec<IpAddr> = sockets.listeners(protocol, to.port()).collect();
         let covers = |ip: &IpAddr| *ip == to.ip() || ip.is_unspecified() && (ip.is_ipv6() || to.is_ipv4());
         if listeners.is_empty() {
@@ -41,7 +41,7 @@ impl Seen<'_> {
             let open = sockets.open_ports().into_iter().filter(|_| !self.place.is_host);
             let open: Vec<_> = open.map(|(port, protocol)| format!("{port}/{protocol}")).collect();
             let others = if open.is_empty() { String::new() } else { format!(", only on {}", list(open)) };
-            return Some(problem(
+            return Some(Problem::new(
                 "no_listener",
                 format!("nobody listens on {port} {at}{others}"),
                 format!("start the server{also}"),
@@ -54,7 +54,7 @@ impl Seen<'_> {
                 to.ip()
             );
             let any = if to.is_ipv4() { "0.0.0.0" } else { "::" };
-            return Some(problem("other_listener", message, format!("make it listen on {any}")));
+            return Some(Problem::new("other_listener", message, format!("make it listen on {any}")));
         }
         let grown = |names: &[&'static str]| names.iter().copied().find(|name| self.has_grown(name));
         let (code, queue, counter, remedy) = if protocol == Protocol::Tcp {
@@ -67,12 +67,12 @@ impl Seen<'_> {
         };
         let counter = counter.filter(|_| sockets.has_backlog(protocol, to.port()))?;
         let message = format!("{at}, the {queue} of the server on {port} is full ({counter} grows)");
-        Some(problem(code, message, remedy))
+        Some(Problem::new(code, message, remedy))
     }
 
     pub(super) fn retransmits(&self) -> Option<Retransmitted> {
         let is_served = self.journey.reached == Checkpoint::Delivered && !self.is_reply;
-        match is_served.then(|| Sockets::read().retransmissions(self.journey.last.source))?? {
+        match is_served.then(|| self.sockets.retransmissions(self.journey.last.source))?? {
             (1.., true) => Some(Retransmitted::Handshake),
             // A single segment may just be lost.
             (2.., false) => Some(Retransmitted::Data),
@@ -89,7 +89,7 @@ impl Seen<'_> {
         let message = format!("{}, net/{setting} makes the kernel ignore echo requests", self.place.at());
         let remedy =
             format!("give a port to probe, or {}", self.run_there(&format!("sysctl net/{setting}=0")));
-        (sysctl::get(setting)? != 0).then(|| problem("echo_ignored", message, remedy))
+        (sysctl::get(setting)? != 0).then(|| Problem::new("echo_ignored", message, remedy))
     }
 
     pub(super) fn grown_drop_counters(&self) -> Option<String> {

@@ -1,20 +1,16 @@
 //! Faults that a single probe escapes, and faults that only a comparison with the host locates.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
-
-use overlay_lab::Process;
-use overlay_tests::{fleet::Fleet, support::container};
+use overlay_lab::{Process, wait_for};
+use overlay_tests::fleet::Fleet;
 
 use super::{
-    Fault, REMEDY, TO_DB, apply, expect, fault,
+    Fault, REMEDY, TIMEOUT, TO_DB, apply, ask, expect, fault, in_each_lab,
     kernel::{TO_SERVER, lab_with_egress},
     report, run_faults,
 };
 
 #[rustfmt::skip]
-const OF_SOME_PACKETS: [Fault; 6] = [
-    fault("reached", "forgets a connection that is idle for 900s", ["h1: sysctl net.netfilter.nf_conntrack_tcp_timeout_established=900", TO_SERVER, "h1: sysctl net.netfilter.nf_conntrack_tcp_timeout_established=432000"]),
+const OF_SOME_PACKETS: [Fault; 5] = [
     fault("stalled", "in db, rule 1 of chain INPUT", ["db: iptables -A INPUT -p tcp ! --syn -j DROP", TO_DB, "db: iptables -F"]),
     fault("stalled", "a stateful firewall", ["underlay: iptables -A INPUT -p tcp ! --syn -j DROP", TO_SERVER, "underlay: iptables -F"]),
     fault("reached", "in db, rule 1 of chain INPUT in table ip filter", ["db: iptables -A INPUT -p tcp --sport 0:32767 -j DROP", TO_DB, "db: iptables -F"]),
@@ -43,66 +39,38 @@ fn assert_no_caveat(fleet: &Fleet, probe: &str) {
 
 #[test]
 fn explain_warns_of_faults_that_hit_only_some_packets() {
-    let (mut fleet, _listeners) = lab_with_egress("some");
-    expect(&fleet, TO_SERVER, "reached", "");
-    run_faults(&mut fleet, "some packets", &OF_SOME_PACKETS);
-    assert_no_caveat(&fleet, TO_DB);
-    assert_no_caveat(&fleet, TO_SERVER);
+    in_each_lab("some", lab_with_egress, |fleet| {
+        expect(fleet, TO_SERVER, "reached", "");
+        run_faults(fleet, "some packets", &OF_SOME_PACKETS);
+        assert_no_caveat(fleet, TO_DB);
+        assert_no_caveat(fleet, TO_SERVER);
 
-    let to_dns = "web 10.88.0.99 53/udp";
-    let mut echo = fleet.lab.underlay.netns.command("socat");
-    let _server = Process::spawn(echo.args(["UDP4-RECVFROM:53,fork", "PIPE"])).expect("started");
-    expect(&fleet, to_dns, "reached", "");
-    assert_no_caveat(&fleet, to_dns);
-    apply(
-        &mut fleet,
-        "underlay: nft 'add table ip f { chain c { type filter hook prerouting priority -450;ip frag-off & 0x3fff != 0 drop;};}'",
-    );
-    expect(&fleet, to_dns, "reached", "fragmented echo requests get no reply");
+        let to_dns = "web 10.88.0.99 53/udp";
+        let mut echo = fleet.lab.underlay.netns.command("socat");
+        let _server = Process::spawn(echo.args(["UDP4-RECVFROM:53,fork", "PIPE"])).expect("started");
+        wait_for("the server listens", TIMEOUT, || {
+            fleet.lab.underlay.netns.run(&["ss", "-uln"]).expect("listed").contains(":53 ")
+        });
+        assert_no_caveat(fleet, to_dns);
+        apply(
+            fleet,
+            "underlay: nft 'add table ip f { chain c { type filter hook prerouting priority -450;ip frag-off & 0x3fff != 0 drop;};}'",
+        );
+        ask(fleet, to_dns, "reached", "fragmented echo requests get no reply");
+    });
 }
 
 #[test]
 fn explain_compares_a_container_with_its_host() {
-    let (mut fleet, _listeners) = lab_with_egress("compares");
-    expect(&fleet, TO_SERVER, "reached", "");
-    run_faults(&mut fleet, "beyond the host", &OF_EGRESS);
-    apply(&mut fleet, "h2: ip addr add 10.88.0.99/32 dev eth0");
-    expect(
-        &fleet,
-        "web 10.88.0.99 81",
-        "duplicate_address",
-        "several MAC addresses reply to ARP for 10.88.0.99",
-    );
-}
-
-#[test]
-fn explain_warns_of_the_settings_of_a_containers_processes() {
-    let (mut fleet, _listeners) = lab_with_egress("settings");
-    apply(&mut fleet, "h1: overlay network update blue --dns");
-    let file = fleet.lab.hosts[0].dir.join("resolv.conf");
-    let write = |text: &str| fs::write(&file, text).expect("written");
-    let start = |variables: &str| {
-        let script = format!(
-            "mount --bind {} /etc/resolv.conf && exec setpriv --reuid 1000 --regid 1000 --clear-groups env -i {variables} /bin/sleep 600",
-            file.display()
+    in_each_lab("compares", lab_with_egress, |fleet| {
+        expect(fleet, TO_SERVER, "reached", "");
+        run_faults(fleet, "beyond the host", &OF_EGRESS);
+        apply(fleet, "h2: ip addr add 10.88.0.99/32 dev eth0");
+        expect(
+            fleet,
+            "web 10.88.0.99 81",
+            "duplicate_address",
+            "several MAC addresses reply to ARP for 10.88.0.99",
         );
-        let mut command = container(&fleet.lab, "web").netns.command("unshare");
-        Process::spawn(command.args(["--mount", "sh", "-c", &script])).expect("started")
-    };
-    write("nameserver 10.1.0.254\n");
-    let process = start("http_proxy=http://user:secret@proxy");
-    expect(&fleet, TO_DB, "reached", "5432/tcp; however, http_proxy is set in web");
-    assert!(!report(&fleet.lab.hosts[0], &format!("explain {TO_DB}")).1.to_string().contains("secret"));
-    drop(process);
-    write("nameserver 10.1.200.3\n");
-    let _process = start("http_proxy=http://proxy no_proxy=db");
-    expect(&fleet, TO_DB, "reached", "web cannot resolve that name: its resolver 10.1.200.3 does not reply");
-    write("nameserver 10.1.200.3\nnameserver 10.1.0.254\n");
-    expect(&fleet, TO_DB, "reached", "10.1.200.3, an earlier resolver of web, does not reply");
-    write("");
-    expect(&fleet, "web www.example.test", "not_resolved", "has no nameserver line");
-    write("nameserver 10.1.0.254\n");
-    assert_no_caveat(&fleet, TO_DB);
-    fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("set");
-    expect(&fleet, TO_DB, "reached", "user 1000 in web may not read /etc/resolv.conf");
+    });
 }

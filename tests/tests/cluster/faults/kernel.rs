@@ -1,19 +1,14 @@
 //! Faults in the network stacks of hosts and containers, which `overlay explain` finds by tracing its probe.
 
-use std::{
-    fs,
-    net::{TcpListener, TcpStream},
-    thread,
-    time::Duration,
-};
+use std::{net::TcpStream, thread, time::Duration};
 
 use overlay_lab::{Process, inside, wait_for};
 use overlay_tests::{fleet::Fleet, support::container};
 use rustix::net::listen;
 
 use super::{
-    Fault, REMEDY, TO_DB, apply, expect, fault, inject_and_cure, lab, listen_in,
-    remedies::configure_dynamically, report, run_faults,
+    Fault, REMEDY, Server, TO_DB, apply, ask, expect, fault, in_each_lab, inject_and_cure, lab,
+    remedies::configure_dynamically, run_faults,
 };
 use crate::site::{TIMEOUT, ok, wait_healthy};
 
@@ -23,9 +18,8 @@ const FROM_CLIENT: &str = "192.0.2.2 sql 8080 --wait 2s";
 const PAUSE: Duration = Duration::from_millis(300);
 
 #[rustfmt::skip]
-const OF_CONTAINERS: [Fault; 13] = [
+const OF_CONTAINERS: [Fault; 12] = [
     fault("source_firewall", "leads through tun0, and not through eth0", ["web: ip link add tun0 up arp off type veth peer name far; web: ip link set far up; web: ip route add 10.1.200.2 dev tun0", TO_DB, "web: ip link delete tun0"]),
-    fault("reached", "the containers inside it have the MTU 1500", ["web: ip link add docker0 type bridge; web: ip link add inner master docker0 type veth", TO_DB, "web: ip link delete inner; web: ip link delete docker0"]),
     fault("source_firewall", "chain OUTPUT in table ip nat", ["web: iptables -t nat -A OUTPUT -p tcp -j REDIRECT --to 15001; web: ip link set lo up", TO_DB, "web: iptables -t nat -F"]),
     fault("source_firewall", "routed through lo, which is down", ["web: ip link set lo down", "web 10.1.200.1", REMEDY]),
     fault("no_reply", "no longer has its address fd00:1::c8:2", ["db: ip addr del fd00:1::c8:2/64 dev eth0", "web fd00:1::c8:2 5432", "db: ip addr add fd00:1::c8:2/64 dev eth0 nodad"]),
@@ -59,7 +53,7 @@ const OF_EGRESS: [Fault; 11] = [
     fault("untracked", "table ip raw", ["h1: iptables -t raw -A PREROUTING -p tcp --dport 5432 -j CT --notrack", TO_SERVER, REMEDY]),
     fault("not_forwarding", "forwarding is off for eth0, where the reply arrives", ["h1: sysctl net/ipv4/conf/eth0/forwarding=0", TO_SERVER, REMEDY]),
     fault("no_reply", "unknown; last seen: on node h1, the probe arrived on ov-42 and left through eth0", ["underlay: iptables -A INPUT -p tcp -j DROP", TO_SERVER, "underlay: iptables -F"]),
-    fault("reached", "more than 1300 bytes get no reply", ["underlay: iptables -A INPUT -m length --length 1301:9000 -j DROP", TO_SERVER, "underlay: iptables -F"]),
+    fault("large_packets_lost", "more than 1300 bytes get no reply", ["underlay: iptables -A INPUT -m length --length 1301:9000 -j DROP", TO_SERVER, "underlay: iptables -F"]),
     fault("no_kernel_route", "a prohibit route or rule stops the probe to 192.0.2.2", ["h1: ip rule add to 192.0.2.2 prohibit", TO_SERVER, "h1: ip rule delete to 192.0.2.2"]),
     fault("reply_misrouted", "leaves through vpn, because routing rule 5270 selects table 52", ["h1: ip route add 10.0.0.0/12 dev vpn table 52", TO_SERVER, REMEDY]),
     fault("host_port", "add \"5432/tcp\" to egress.allow", ["", "web 10.88.0.1 5432", "h1: kill-agent; h1: start-agent [egress] allow=[\"5432/tcp\"]"]),
@@ -78,7 +72,7 @@ const OF_PUBLISHED_PORTS: [Fault; 8] = [
 ];
 
 /// Adds egress, DHCP and SLAAC, the external host 192.0.2.2, and a VPN on the first host whose table is still empty.
-pub(super) fn lab_with_egress(name: &str) -> (Fleet, ([TcpListener; 3], Process)) {
+pub(super) fn lab_with_egress(name: &str) -> (Fleet, ([Server; 3], Process)) {
     let (mut fleet, db) = lab(name);
     let router = configure_dynamically(&mut fleet);
     for steps in [
@@ -89,28 +83,29 @@ pub(super) fn lab_with_egress(name: &str) -> (Fleet, ([TcpListener; 3], Process)
     ] {
         apply(&mut fleet, steps);
     }
-    let [server, host] =
-        [&fleet.lab.underlay.netns, &fleet.lab.hosts[0].netns].map(|netns| listen_in(netns, "0.0.0.0:5432"));
+    let [server, host] = [&fleet.lab.underlay.netns, &fleet.lab.hosts[0].netns]
+        .map(|netns| Server::start(netns, "0.0.0.0:5432"));
     (fleet, ([db, server, host], router))
 }
 
 #[test]
 fn explain_names_the_rule_route_or_socket_in_a_container_of_another_node() {
-    let (mut fleet, _db) = lab("stacks");
-    let _loopback = container(&fleet.lab, "db").netns.listen_tcp("127.0.0.1:81").expect("bound");
-    run_faults(&mut fleet, "stacks", &OF_CONTAINERS);
+    in_each_lab("stacks", lab, |fleet| {
+        let _loopback = container(&fleet.lab, "db").netns.listen_tcp("127.0.0.1:81").expect("bound");
+        run_faults(fleet, "stacks", &OF_CONTAINERS);
 
-    let spare = &container(&fleet.lab, "spare").netns;
-    let listener = spare.listen_tcp("0.0.0.0:5432").expect("bound");
-    listen(&listener, 0).expect("a backlog of one connection");
-    expect(&fleet, "web spare 5432", "reached", "");
-    expect(&fleet, "web spare 5432", "no_reply", "the accept queue of the server on 5432/tcp is full");
-    listen(&listener, 128).expect("a longer backlog");
-    expect(&fleet, "web spare 5432", "reached", "");
-    wait_for("the traces have removed their tables", TIMEOUT, || {
-        [spare, &fleet.lab.hosts[1].netns]
-            .iter()
-            .all(|netns| !netns.run(&["nft", "list tables"]).expect("a list").contains("trace"))
+        let spare = &container(&fleet.lab, "spare").netns;
+        let listener = spare.listen_tcp("0.0.0.0:5432").expect("bound");
+        listen(&listener, 0).expect("a backlog of one connection");
+        ask(fleet, "web spare 5432", "reached", "");
+        expect(fleet, "web spare 5432", "no_reply", "the accept queue of the server on 5432/tcp is full");
+        listen(&listener, 128).expect("a longer backlog");
+        ask(fleet, "web spare 5432", "reached", "");
+        wait_for("the traces have removed their tables", TIMEOUT, || {
+            [spare, &fleet.lab.hosts[1].netns]
+                .iter()
+                .all(|netns| !netns.run(&["nft", "list tables"]).expect("a list").contains("trace"))
+        });
     });
 }
 
@@ -121,94 +116,51 @@ fn explain_names_the_kernels_drop_reason() {
 
 #[test]
 fn explain_follows_egress_through_the_host() {
-    let (mut fleet, _listeners) = lab_with_egress("throughhost");
-    assert!(!expect(&fleet, TO_SERVER, "reached", "").contains("mtu"), "control");
-    let host_ports = |fleet: &Fleet| {
-        let drops = ok(&fleet.lab.hosts[0], "drops");
-        let rows = drops.as_array().expect("a list").iter().filter(|row| row["reason"] == "host_port");
-        rows.filter_map(|row| row["count"].as_u64()).sum::<u64>()
-    };
-    let before = host_ports(&fleet);
-    expect(&fleet, "web 10.88.0.1 22", "host_port", "egress.allow");
-    // A new version of the table keeps the count.
-    apply(
-        &mut fleet,
-        "h1: overlay service add sql --network blue --endpoint db; h1: overlay publish add 8080:5432 sql",
-    );
-    assert!(host_ports(&fleet) > before);
-    apply(&mut fleet, "underlay: ip route add 10.1.0.0/16 via 10.88.0.1");
-    assert!(!fleet.lab.underlay.netns.ping([10, 1, 200, 1].into()));
-    let flows = ok(&fleet.lab.hosts[0], "flows --denied").to_string();
-    assert!(["host_port", "not_published", "\"web\""].iter().all(|word| flows.contains(word)), "{flows}");
-    run_faults(&mut fleet, "egress", &OF_EGRESS);
-    wait_healthy(&fleet);
+    in_each_lab("throughhost", lab_with_egress, |fleet| {
+        assert!(!expect(fleet, TO_SERVER, "reached", "").contains("mtu"), "control");
+        let host_ports = |fleet: &Fleet| {
+            let drops = ok(&fleet.lab.hosts[0], "drops");
+            let rows = drops.as_array().expect("a list").iter().filter(|row| row["reason"] == "host_port");
+            rows.filter_map(|row| row["count"].as_u64()).sum::<u64>()
+        };
+        let before = host_ports(fleet);
+        expect(fleet, "web 10.88.0.1 22", "host_port", "egress.allow");
+        // A new version of the table keeps the count.
+        apply(
+            fleet,
+            "h1: overlay service add sql --network blue --endpoint db; h1: overlay publish add 8080:5432 sql",
+        );
+        assert!(host_ports(fleet) > before);
+        apply(fleet, "underlay: ip route add 10.1.0.0/16 via 10.88.0.1");
+        assert!(!fleet.lab.underlay.netns.ping([10, 1, 200, 1].into()));
+        let flows = ok(&fleet.lab.hosts[0], "flows --denied").to_string();
+        assert!(["host_port", "not_published", "\"web\""].iter().all(|word| flows.contains(word)), "{flows}");
+        run_faults(fleet, "egress", &OF_EGRESS);
+        wait_healthy(fleet);
+    });
 }
 
 #[test]
 fn explain_follows_an_external_client() {
-    let (mut fleet, _listeners) = lab_with_egress("external");
-    apply(
-        &mut fleet,
-        "h1: overlay service add sql --network blue --endpoint db; h1: overlay publish add 8080:5432 sql",
-    );
-    apply(&mut fleet, "underlay: ip route add 10.88.0.1 dev br0 src 192.0.2.2");
-    let client = fleet.lab.underlay.netns.path();
-    thread::scope(|scope| {
-        let faults = scope.spawn(|| {
-            expect(&fleet, FROM_CLIENT, "reached", "192.0.2.2 reaches 8080/tcp of node h1");
-            run_faults(&mut fleet, "published ports", &OF_PUBLISHED_PORTS);
+    in_each_lab("external", lab_with_egress, |fleet| {
+        apply(
+            fleet,
+            "h1: overlay service add sql --network blue --endpoint db; h1: overlay publish add 8080:5432 sql",
+        );
+        apply(fleet, "underlay: ip route add 10.88.0.1 dev br0 src 192.0.2.2");
+        let client = fleet.lab.underlay.netns.path();
+        thread::scope(|scope| {
+            let faults = scope.spawn(|| {
+                expect(fleet, FROM_CLIENT, "reached", "192.0.2.2 reaches 8080/tcp of node h1");
+                run_faults(fleet, "published ports", &OF_PUBLISHED_PORTS);
+            });
+            let connect = || {
+                while !faults.is_finished() {
+                    let _may_fail = TcpStream::connect_timeout(&([10, 88, 0, 1], 8080).into(), PAUSE);
+                    thread::sleep(PAUSE);
+                }
+            };
+            inside(&client, connect).expect("entered");
         });
-        let connect = || {
-            while !faults.is_finished() {
-                let _may_fail = TcpStream::connect_timeout(&([10, 88, 0, 1], 8080).into(), PAUSE);
-                thread::sleep(PAUSE);
-            }
-        };
-        inside(&client, connect).expect("entered");
     });
-}
-
-#[test]
-fn explain_resolves_a_name_as_the_container_does() {
-    let (mut fleet, _listeners) = lab_with_egress("resolves");
-    apply(&mut fleet, "h1: overlay network update blue --dns");
-    let file = fleet.lab.hosts[0].dir.join("resolv.conf");
-    let set_resolver =
-        |ip: &str| fs::write(&file, format!("nameserver {ip}\nsearch internal\n")).expect("written");
-    set_resolver("10.1.0.254");
-    let hosts = file.with_file_name("hosts");
-    fs::write(&hosts, "10.1.0.77 old.example.test # stale\n").expect("written");
-    let [resolv_conf, hosts] = [file.display(), hosts.display()];
-    let script = format!(
-        "mount --bind {resolv_conf} /etc/resolv.conf && mount --bind {hosts} /etc/hosts && exec sleep 600"
-    );
-    let mut command = container(&fleet.lab, "web").netns.command("unshare");
-    let _process = Process::spawn(command.args(["--mount", "sh", "-c", &script])).expect("started");
-    let to_db = "web db.internal 5432";
-    wait_for("the container's file is used", TIMEOUT, || {
-        report(&fleet.lab.hosts[0], &format!("explain {to_db}")).0
-    });
-    expect(&fleet, "web none.blue.internal", "not_resolved", "10.1.0.254, has no address for none");
-    fs::write(&file, "nameserver 10.1.0.254\nsearch internal\noptions ndots:5\n").expect("written");
-    expect(
-        &fleet,
-        "web db.blue 5432",
-        "reached",
-        "by the search list and ndots in the resolv.conf of web, as db.blue.internal",
-    );
-    expect(
-        &fleet,
-        "web old.example.test 5432",
-        "unknown_neigh",
-        "resolves to 10.1.0.77 by the hosts file of web",
-    );
-    set_resolver("127.0.0.53");
-    expect(&fleet, to_db, "not_resolved", "its own loopback address");
-    set_resolver("10.1.200.3");
-    expect(
-        &fleet,
-        to_db,
-        "no_listener",
-        "does not reply to the query for db.internal: the probe was delivered",
-    );
 }

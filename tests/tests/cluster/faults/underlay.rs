@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use overlay_lab::wait_for;
 use overlay_user::api::types::NodeState;
 
-use super::{Fault, REMEDY, TO_DB, apply, expect, fault, inject_and_cure, lab};
+use super::{Fault, REMEDY, TO_DB, apply, ask, fault, inject_and_cure, lab};
 use crate::site::{TIMEOUT, wait_healthy};
 
 /// The code changes with the time for which the node has been silent.
@@ -30,9 +30,9 @@ fn explain_names_the_firewall_that_drops_gossip() {
     let (mut fleet, _db) = lab("nogossip");
     apply(&mut fleet, "h1: iptables -A INPUT -p udp --dport 7950 -j DROP");
     fleet.wait_for_states(0, &[1], NodeState::AgentDown, 3 * TIMEOUT);
-    expect(&fleet, "web newer", "node_not_asked", "on node h1, rule 1 of chain INPUT in table ip filter");
+    ask(&fleet, "web newer", "node_not_asked", "on node h1, rule 1 of chain INPUT in table ip filter");
     apply(&mut fleet, "h2: iptables -A OUTPUT -p udp --dport 7950 -j DROP; h1: iptables -F");
-    expect(&fleet, "web newer", "node_not_asked", "replies to ping, but no gossip arrives");
+    ask(&fleet, "web newer", "node_not_asked", "replies to ping, but no gossip arrives");
 }
 
 /// A node that receives nothing tries its dead peer every 10 s, and each attempt has a new heartbeat.

@@ -98,7 +98,7 @@ fn another_project(site: &Site) -> Result<()> {
     site.prints(1, "overlay policy show shop/db", "compose:shop/web 6379")?;
     site.sh(1, "docker compose -p blog up -d db")?;
     wait_reported(site.engine(0)?, "notes", &["to shop/db on this host", "use db.shop.internal"])?;
-    site.prints(0, "overlay explain blog/web db 6379 2>&1", "to each of blog/db, shop/db")?;
+    site.prints(0, "overlay explain blog/web db 6379 2>&1 || true", "to each of blog/db, shop/db")?;
     site.prints(0, "docker compose -p blog exec web getent hosts blog-db-1.blog_default", "10.60.0.")?;
     site.prints(0, &stranger, "PONG")?;
     // A container's very first query already has its project.

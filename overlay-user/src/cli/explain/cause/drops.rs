@@ -3,27 +3,26 @@
 use ipnet::IpNet;
 use overlay_api::types::{EndpointInfo, Flow};
 use overlay_common::DropReason;
-use overlay_model::problem::{Problem, ProblemCode, Setup};
+use overlay_model::problem::{self, ProblemCode, Setup};
 
-use super::{Cause, Evidence, OF_EGRESS, OF_PATH, Path, contains, label, no_route, of_dead_nodes};
+use super::{Evidence, OF_EGRESS, OF_PATH, Path, Problem, contains, label, no_route, of_dead_nodes};
 use crate::cli::{container::name, explain::evidence::Labels};
 
-pub(super) fn find(path: &Path, evidence: &Evidence, flow: &Flow, to: &str) -> Cause {
+pub(super) fn find(path: &Path, evidence: &Evidence, flow: &Flow, to: &str) -> Problem {
     // A node's problem is the cause of such a drop.
     let problem = match flow.reason.as_deref() {
         Some("no_route" | "not_encrypted" | "unknown_vtep") => evidence.problem(&OF_PATH),
         // The endpoints of a node that has just been declared dead are withdrawn.
-        Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => evidence
-            .problem(&OF_PATH)
-            .or_else(|| evidence.blocked_path.as_ref().map(Cause::from))
-            .or_else(|| {
+        Some("unknown_mac" | "unknown_neigh") if !path.servers.is_empty() => {
+            evidence.problem(&OF_PATH).or_else(|| evidence.blocked_path.clone()).or_else(|| {
                 (!evidence.unasked.is_empty() && evidence.is_withdrawn)
                     .then(|| of_dead_nodes(to, &evidence.unasked))
-            }),
+            })
+        }
         Some("not_routed") if path.network.egress => evidence.problem(&OF_EGRESS).or_else(|| {
             let message = format!("node {} has not set up the egress of this network yet", flow.node);
             let remedy = "try again in a few seconds, then run `overlay status` there";
-            (!contains(&path.network, path.address)).then(|| Cause::new("not_routed", message, remedy))
+            (!contains(&path.network, path.address)).then(|| Problem::new("not_routed", message, remedy))
         }),
         _ => None,
     };
@@ -35,13 +34,13 @@ pub(in crate::cli::explain) fn describe(node: &str, code: &str) -> String {
     format!("node {node} drops {}", DropReason::from_name(code).map_or(code, |reason| reason.describe()))
 }
 
-fn of_drop(path: &Path, flow: &Flow, evidence: &Evidence) -> Cause {
+fn of_drop(path: &Path, flow: &Flow, evidence: &Evidence) -> Problem {
     let Evidence { labels, setup, .. } = evidence;
     let (from, node, code) = (name(&path.from), &flow.node, flow.reason.as_deref().unwrap_or_default());
     let (sender, to) =
         (flow.source.name.as_deref().unwrap_or(from), flow.destination.name.as_ref().unwrap_or(&path.to));
     let general = describe(node, code);
-    let remedy_of = |code| setup.adapt(Problem::new(code, "")).fix;
+    let remedy_of = |code| setup.adapt(problem::Problem::new(code, "")).fix;
     let (message, remedy) = match code {
         "policy_ingress" | "policy_egress" => of_policy(flow, from, to, labels.as_ref()),
         // Only a swarm's services have revisions, and they accept every port.
@@ -100,7 +99,7 @@ fn of_drop(path: &Path, flow: &Flow, evidence: &Evidence) -> Cause {
         "no_route" => (general, remedy_of(ProblemCode::VtepUnroutable)),
         _ => (general, format!("run `overlay status` on node {node}")),
     };
-    Cause::new(code, message, remedy)
+    Problem::new(code, message, remedy)
 }
 
 /// The addresses that may have the wrong neighbour entry: the subnet with the destination and the gateway.

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use overlay_api::types::{TraceReport, TracedPacket, TracedRoute};
 use overlay_util::words::list;
 
-use super::Cause;
+use super::Problem;
 use crate::cli::trace::Place;
 
 /// The codes that say no more than where a probe ended. A cause in a container keeps them.
@@ -12,24 +12,21 @@ const OF_CONTAINERS: [&str; 4] = ["no_reply", "rejected", "source_firewall", "no
 /// Those that name no cause.
 const UNKNOWN: [&str; 4] = ["no_reply", "source_firewall", "lost_on_underlay", "node_not_asked"];
 
-/// Precedes the hints in the message of such a code.
-pub(in crate::cli::explain) const IS_UNKNOWN: &str = "; the cause is unknown";
-
 /// Replaces what the programs and the client's socket suggest with what the kernels know.
-pub(super) fn refine(guess: Cause, report: &TraceReport, subnets: &[IpNet]) -> Cause {
+pub(super) fn refine(guess: Problem, report: &TraceReport, subnets: &[IpNet]) -> Problem {
     let Some((packet, found)) = find(&report.packets, subnets) else { return admit_unknown(guess, report) };
     let is_redirected = report.packets.iter().any(|packet| packet.translated_by.is_some());
     match (guess.code.as_str(), found.code.as_str()) {
         ("no_listener", "no_listener") if !packet.is_host && !is_redirected => {
-            Cause { message: format!("the probe was delivered, but {}", found.message), ..guess }
+            Problem { message: format!("the probe was delivered, but {}", found.message), ..guess }
         }
-        ("no_listener", "other_listener") => Cause { code: guess.code, ..found },
-        ("no_listener", "firewall_rule") => Cause { code: "rejected".to_owned(), ..found },
-        // The node knows the commands for its kind of firewall, and for all of its traffic.
-        ("filtered", "firewall_rule" | "rejected") if packet.is_host => {
-            Cause { message: found.message, ..guess }
+        ("no_listener", "other_listener") | ("filtered", "firewall_rule" | "rejected") => {
+            Problem { code: guess.code, ..found }
         }
-        (code, _) if !packet.is_host && OF_CONTAINERS.contains(&code) => Cause { code: guess.code, ..found },
+        ("no_listener", "firewall_rule") => Problem { code: "rejected".to_owned(), ..found },
+        (code, _) if !packet.is_host && OF_CONTAINERS.contains(&code) => {
+            Problem { code: guess.code, ..found }
+        }
         _ => found,
     }
 }
@@ -38,18 +35,18 @@ pub(super) fn refine(guess: Cause, report: &TraceReport, subnets: &[IpNet]) -> C
 pub(in crate::cli::explain) fn find<'p>(
     packets: &'p [TracedPacket],
     subnets: &[IpNet],
-) -> Option<(&'p TracedPacket, Cause)> {
+) -> Option<(&'p TracedPacket, Problem)> {
     let mut ordered: Vec<&TracedPacket> = packets.iter().filter(|packet| !packet.is_reply).collect();
     ordered.extend(packets.iter().rev().filter(|packet| packet.is_reply));
     ordered.into_iter().find_map(|packet| {
         let fault = packet.fault.as_ref().map(|fault| {
-            let cause = Cause::from(fault);
+            let cause = fault.clone();
             let mut own = packets.iter().filter(|other| other.place == packet.place);
             let translated = own.find_map(|other| other.translated_by.as_ref());
             let translated =
                 translated.map(|dnat| format!("; {} had translated it to {}", dnat.rule, dnat.to));
             let hints = [translated, check(&packet.suspects)];
-            Cause { message: cause.message + &hints.into_iter().flatten().collect::<String>(), ..cause }
+            Problem { message: cause.message + &hints.into_iter().flatten().collect::<String>(), ..cause }
         });
         let of_reply = from_other_address(packet, packets).or_else(|| misrouted(packet, packets, subnets));
         Some((packet, of_reply.or(fault)?))
@@ -57,39 +54,39 @@ pub(in crate::cli::explain) fn find<'p>(
 }
 
 /// The cause, if a reply does not come from the address that its request went to.
-fn from_other_address(reply: &TracedPacket, all: &[TracedPacket]) -> Option<Cause> {
+fn from_other_address(reply: &TracedPacket, all: &[TracedPacket]) -> Option<Problem> {
     let requests =
         || all.iter().filter(|other| reply.is_reply && !other.is_reply && other.place == reply.place);
     let asked =
         requests().next().filter(|_| requests().all(|request| request.server != reply.server))?.server;
     let message = format!("{}, the reply comes from {}, and not from {asked}", at(reply), reply.server);
-    Some(Cause::new("reply_from_other_address", message, format!("bind the server's socket to {asked}")))
+    Some(Problem::new("reply_from_other_address", message, format!("bind the server's socket to {asked}")))
 }
 
 /// The cause, if another program's DNAT rule has taken a port that the agents publish.
-pub(in crate::cli::explain) fn foreign_dnat(packets: &[TracedPacket]) -> Option<Cause> {
+pub(in crate::cli::explain) fn foreign_dnat(packets: &[TracedPacket]) -> Option<Problem> {
     packets.iter().filter(|packet| packet.is_host && !packet.is_reply).find_map(|packet| {
         let dnat = packet.translated_by.as_ref()?;
         let message = format!("{}, {} takes the port, and forwards it to {}", at(packet), dnat.rule, dnat.to);
-        Some(Cause::new("foreign_dnat", message, format!("if that rule is stale: {}", dnat.removal)))
+        Some(Problem::new("foreign_dnat", message, format!("if that rule is stale: {}", dnat.removal)))
     })
 }
 
 /// The cause, if our firewall has dropped a packet because of what another program's rule did to it.
-pub(in crate::cli::explain) fn behind_own_drop(packets: &[TracedPacket]) -> Option<Cause> {
+pub(in crate::cli::explain) fn behind_own_drop(packets: &[TracedPacket]) -> Option<Problem> {
     let mut faults = packets.iter().filter_map(|packet| packet.fault.as_ref());
-    faults.find(|fault| ["untracked", "diverted"].contains(&fault.code.as_str())).map(Cause::from)
+    faults.find(|fault| ["untracked", "diverted"].contains(&fault.code.as_str())).cloned()
 }
 
 /// The cause, if a reply leaves through another device than its request came from.
-fn misrouted(reply: &TracedPacket, all: &[TracedPacket], subnets: &[IpNet]) -> Option<Cause> {
+fn misrouted(reply: &TracedPacket, all: &[TracedPacket], subnets: &[IpNet]) -> Option<Problem> {
     let request = all.iter().find(|other| reply.is_reply && !other.is_reply && other.place == reply.place)?;
     let (input, output) =
         request.input.as_ref().zip(reply.output.as_ref()).filter(|(input, output)| input != output)?;
     let (at, client) = (at(reply), request.client.ip());
     let leaves = format!("{at}, the probe arrives on {input}, and the reply leaves through {output}");
     let Some(TracedRoute { table, priority }) = reply.routed_by else {
-        return Some(Cause::new(
+        return Some(Problem::new(
             "reply_misrouted",
             leaves,
             format!(
@@ -99,7 +96,7 @@ fn misrouted(reply: &TracedPacket, all: &[TracedPacket], subnets: &[IpNet]) -> O
     };
     let to = subnets.iter().copied().find(|subnet| subnet.contains(&client)).unwrap_or_else(|| client.into());
     let (ip, before) = (if client.is_ipv4() { "ip" } else { "ip -6" }, priority.saturating_sub(1));
-    Some(Cause::new(
+    Some(Problem::new(
         "reply_misrouted",
         format!("{leaves}, because routing rule {priority} selects table {table}"),
         format!("{at}, run: {ip} rule add to {to} lookup main priority {before}"),
@@ -107,7 +104,7 @@ fn misrouted(reply: &TracedPacket, all: &[TracedPacket], subnets: &[IpNet]) -> O
 }
 
 /// Says where the probe was last seen, and what could not be traced.
-fn admit_unknown(mut guess: Cause, report: &TraceReport) -> Cause {
+fn admit_unknown(mut guess: Problem, report: &TraceReport) -> Problem {
     if !UNKNOWN.contains(&guess.code.as_str()) {
         return guess;
     }
@@ -117,8 +114,10 @@ fn admit_unknown(mut guess: Cause, report: &TraceReport) -> Cause {
     let dnat = report.packets.iter().find_map(|packet| Some((at(packet), packet.translated_by.as_ref()?)));
     let dnat = dnat.map(|(at, dnat)| format!("; {at}, {} translates it to {}", dnat.rule, dnat.to));
     let suspects = check(report.packets.iter().flat_map(|packet| &packet.suspects));
-    guess.message +=
-        &[Some(IS_UNKNOWN.to_owned()), dnat, seen, suspects].into_iter().flatten().collect::<String>();
+    guess.message += &[Some("; the cause is unknown".to_owned()), dnat, seen, suspects]
+        .into_iter()
+        .flatten()
+        .collect::<String>();
     guess
 }
 

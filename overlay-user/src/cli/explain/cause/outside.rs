@@ -3,7 +3,7 @@
 use overlay_host::traffic::{Outcome, Probe};
 use overlay_util::words::list;
 
-use super::{Cause, Evidence, Path};
+use super::{Evidence, Path, Problem};
 
 /// The message and the remedy.
 pub(super) fn silent(path: &Path, evidence: &Evidence, to: &str) -> (String, String) {
@@ -30,14 +30,14 @@ pub(super) fn silent(path: &Path, evidence: &Evidence, to: &str) -> (String, Str
 }
 
 /// The cause, if several devices on the host's link claim the destination's address.
-pub(super) fn ambiguous(path: &Path, evidence: &Evidence) -> Option<Cause> {
+pub(super) fn ambiguous(path: &Path, evidence: &Evidence) -> Option<Problem> {
     (evidence.arp_replies.len() > 1).then(|| {
         let (node, macs) = (&path.from.node, list(&evidence.arp_replies));
         let message = format!(
             "on the link of node {node}, several MAC addresses reply to ARP for {}: {macs}",
             path.address
         );
-        Cause::new(
+        Problem::new(
             "duplicate_address",
             message,
             "find the other host with that address, or the router that does proxy ARP for it",

@@ -5,85 +5,48 @@ use overlay_host::traffic::{BlackHole, Losses};
 use overlay_model::problem::ProblemCode;
 use overlay_util::words::list;
 
-use super::{Cause, Evidence, Path, REACHED, SIZE_REMEDY, refine};
+use super::{Evidence, LARGE_PACKETS_LOST, Path, Problem, REACHED, SIZE_REMEDY, STALLED, refine};
 use crate::cli::container::name;
 
-/// The code of a connection that gets no further than its handshake.
-pub(super) const STALLED: &str = "stalled";
-/// The problems that stop only some packets. Their messages name each peer in parentheses.
-const OF_QUALITY: [ProblemCode; 2] = [ProblemCode::VtepMtu, ProblemCode::PacketLoss];
-
 /// A fault that the probe has escaped.
-pub(in crate::cli::explain) struct Caveat {
-    pub(in crate::cli::explain) warning: String,
-    pub(in crate::cli::explain) remedy: String,
+pub(in crate::cli::explain) fn caveat(warning: String, remedy: impl Into<String>) -> Problem {
+    Problem::new(REACHED, warning, remedy)
 }
 
-impl Cause {
-    /// Adds them to the result of a probe that got its reply.
-    pub(in crate::cli::explain) fn with_caveats(mut self, caveats: impl IntoIterator<Item = Caveat>) -> Self {
-        let is_reached = self.code == REACHED;
-        for Caveat { warning, remedy } in caveats.into_iter().filter(|_| is_reached) {
-            let link = if self.remedy.is_some() { "also" } else { "however" };
-            self.message = format!("{}; {link}, {warning}", self.message);
-            self.remedy = Some(self.remedy.map(|earlier| earlier + "; ").unwrap_or_default() + &remedy);
+/// Adds them to the result of a probe that got its reply.
+pub(in crate::cli) fn with_caveats(mut result: Problem, all: impl IntoIterator<Item = Problem>) -> Problem {
+    if result.code == REACHED {
+        for Problem { message, fix, .. } in all {
+            let [link, separator] = if result.fix.is_empty() { ["however", ""] } else { ["also", "; "] };
+            result.message = format!("{}; {link}, {message}", result.message);
+            result.fix = format!("{}{separator}{fix}", result.fix);
         }
-        self
     }
+    result
 }
 
-pub(super) fn reached(path: &Path, evidence: &Evidence, to: &str) -> Cause {
-    let (from, node) = (name(&path.from), &path.from.node);
+pub(super) fn reached(path: &Path, evidence: &Evidence, to: &str) -> Problem {
+    let from = name(&path.from);
     if evidence.losses.stalls && evidence.losses.ports.is_empty() {
         let message = format!("{to} acknowledges no further segment");
         let remedy = "look for a stateful firewall that sees only one direction, or a rule that accepts only new connections";
-        let found = refine(Cause::new("no_reply", message, remedy), path, evidence);
-        return Cause {
-            code: STALLED.to_owned(),
-            message: format!("a connection stalls after its handshake: {}", found.message),
-            ..found
-        };
+        let found = refine(Problem::new("no_reply", message, remedy), path, evidence);
+        let message = format!("a connection stalls after its handshake: {}", found.message);
+        return Problem::new(STALLED, message, found.fix);
     }
-    let of_node = evidence.quality_problem(path, &OF_QUALITY).map(|problem| Caveat {
-        warning: format!("node {node} reports: {}", problem.message),
-        remedy: problem.fix.clone(),
-    });
-    let too_large = evidence.black_hole.map(|BlackHole { mtu, longest }| {
-        format!(
-            "echo requests of more than {longest} bytes get no reply and no ICMP error, and the MTU is {mtu}"
-        )
-    });
+    let lost = |what, BlackHole { mtu, longest }| {
+        format!("{what} of more than {longest} bytes get no reply and no ICMP error, and the MTU is {mtu}")
+    };
+    let of_node = evidence.problem(&[ProblemCode::VtepMtu, ProblemCode::PacketLoss]);
     // An external host may just ignore large pings.
-    if let Some(lost) = too_large.as_ref().filter(|_| of_node.is_none() && !path.servers.is_empty()) {
-        return Cause::new(
-            "large_packets_lost",
-            format!("small packets reach {to}, but {lost}"),
-            SIZE_REMEDY,
-        );
+    let of_pings = if path.servers.is_empty() || of_node.is_some() { None } else { evidence.lost_pings() };
+    if let Some(hole) = evidence.segments.black_hole.or(of_pings) {
+        let message = format!("{from} connects to {to}, but {}", lost("full-size packets fail: those", hole));
+        return Problem::new(LARGE_PACKETS_LOST, message, SIZE_REMEDY);
     }
-    let of_size = too_large.map(|warning| Caveat { warning, remedy: SIZE_REMEDY.to_owned() });
+    let of_size = evidence.lost_pings().map(|hole| caveat(lost("pings", hole), SIZE_REMEDY));
     let of_path =
         of_node.or(of_size).or_else(|| losses(path, evidence)).or_else(|| small_path_mtu(path, evidence));
-    let own = evidence.client.mtu;
-    let of_nested = evidence.client.nested_mtu.map(|nested| Caveat {
-        warning: format!("the containers inside it have the MTU {nested}, above its own of {own}, so their large packets may be lost"),
-        remedy: format!("give them the MTU {own}, as with dockerd --mtu {own}"),
-    });
-    let of_proxy = evidence.proxy_variable.as_ref().map(|variable| Caveat {
-        warning: format!("{variable} is set in {from}, so its HTTP clients connect to a proxy instead"),
-        remedy: "unless that is intended, add the destination to no_proxy there".to_owned(),
-    });
-    let of_fragments = evidence.loses_fragments.then(|| Caveat {
-        warning:
-            "fragmented echo requests get no reply, so datagrams above the path MTU are probably lost too"
-                .to_owned(),
-        remedy: "send smaller datagrams, or find the firewall or NAT on the path that drops fragments"
-            .to_owned(),
-    });
-    let of_timeout = evidence.short_timeout.map(|timeout| Caveat {
-        warning: format!("node {node} forgets a connection that is idle for {timeout:?}, before the first TCP keepalive of {from}"),
-        remedy: format!("raise nf_conntrack_tcp_timeout_established there, or lower tcp_keepalive_time in {from}"),
-    });
     let audited = evidence
         .flows
         .iter()
@@ -96,33 +59,26 @@ pub(super) fn reached(path: &Path, evidence: &Evidence, to: &str) -> Cause {
         to
     };
     let message = format!("{from} reaches {to} at {}{}", path.probe, but.unwrap_or_default());
-    Cause { code: REACHED.to_owned(), message, remedy: None }
-        .with_caveats([of_path, of_fragments, of_nested, of_proxy, of_timeout].into_iter().flatten())
+    with_caveats(Problem::new(REACHED, message, ""), of_path.into_iter().chain(evidence.caveats.clone()))
 }
 
-fn losses(path: &Path, evidence: &Evidence) -> Option<Caveat> {
+fn losses(path: &Path, evidence: &Evidence) -> Option<Problem> {
     let Losses { sent, ports, .. } = &evidence.losses;
     ports.first()?;
     let remedy =
         "look for a rate limit, a firewall that admits only some source ports, or one broken path of several";
-    let Cause { message, remedy, .. } =
-        refine(Cause::new("no_reply", "one was repeated".to_owned(), remedy), path, evidence);
+    let Problem { message, fix, .. } =
+        refine(Problem::new("no_reply", "one was repeated".to_owned(), remedy), path, evidence);
     let (lost, ports) = (ports.len(), list(ports));
     let warning =
         format!("{lost} of {sent} further probes got no reply, from the source ports {ports}: {message}");
-    Some(Caveat { warning, remedy: remedy? })
+    Some(caveat(warning, fix))
 }
 
-fn small_path_mtu(path: &Path, evidence: &Evidence) -> Option<Caveat> {
+fn small_path_mtu(path: &Path, evidence: &Evidence) -> Option<Problem> {
     let own = evidence.client.mtu;
-    let mtu = evidence.path_mtu.filter(|mtu| path.is_external() && u32::from(*mtu) < own)?;
-    Some(Caveat {
-        warning: format!(
-            "the path MTU is {mtu}, below the container's MTU of {own}, so large replies are lost if the server gets or heeds no ICMP errors"
-        ),
-        remedy: format!(
-            "if transfers hang, lower the network's MTU to {mtu}, or clamp the TCP MSS on node {}",
-            path.from.node
-        ),
-    })
+    let mtu = evidence.pings.path_mtu.or(evidence.segments.path_mtu)?;
+    let warning = format!("the path MTU is {mtu}, not {own}, so the server must heed ICMP errors");
+    let remedy = format!("if transfers hang, lower the network's MTU to {mtu}, or clamp the TCP MSS");
+    (path.is_external() && u32::from(mtu) < own).then(|| caveat(warning, remedy))
 }

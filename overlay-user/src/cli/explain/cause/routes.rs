@@ -2,20 +2,20 @@
 
 use overlay_api::types::TracedPacket;
 
-use super::{Cause, Evidence, Path, contains, label};
+use super::{Evidence, Path, Problem, contains, label};
 use crate::cli::container::name;
 
-pub(super) fn no_route(path: &Path, evidence: &Evidence) -> Cause {
+pub(super) fn no_route(path: &Path, evidence: &Evidence) -> Problem {
     let (from, network, address) = (name(&path.from), label(&path.network), path.address);
     let is_outside = path.servers.is_empty() && !contains(&path.network, address);
     if is_outside && !path.network.egress {
         let message = format!("{address} is outside network {network}, which has no egress");
-        return Cause::new("no_egress", message, "attach the container to a network with egress");
+        return Problem::new("no_egress", message, "attach the container to a network with egress");
     }
     if is_outside && !path.network.gateways.iter().any(|ip| ip.contains(':') == address.is_ipv6()) {
         let family = if address.is_ipv6() { "IPv6" } else { "IPv4" };
         let message = format!("network {network} has no {family} gateway, and so no egress to {address}");
-        return Cause::new("no_egress", message, format!("give it an {family} subnet with a gateway"));
+        return Problem::new("no_egress", message, format!("give it an {family} subnet with a gateway"));
     }
     let (message, remedy) = if evidence.lacks_address {
         (
@@ -31,11 +31,11 @@ pub(super) fn no_route(path: &Path, evidence: &Evidence) -> Cause {
             ),
         )
     };
-    Cause::new("no_container_route", message, remedy)
+    Problem::new("no_container_route", message, remedy)
 }
 
 /// The cause, if the probe has left through another interface of the client, such as a VPN's, and no node has seen it.
-pub(super) fn other_interface(path: &Path, evidence: &Evidence) -> Option<Cause> {
+pub(super) fn other_interface(path: &Path, evidence: &Evidence) -> Option<Problem> {
     let (packets, own) = (&evidence.kernel.packets, evidence.client.ifname.as_ref()?);
     let (first, from) =
         (packets.first().filter(|_| !packets.iter().any(|packet| packet.is_host))?, name(&path.from));
@@ -51,6 +51,6 @@ pub(super) fn other_interface(path: &Path, evidence: &Evidence) -> Option<Cause>
             rule.unwrap_or_default(),
             label(&path.network)
         );
-        Cause::new("source_firewall", message, format!("unless that is intended, route {} through {own} in {from}", path.address))
+        Problem::new("source_firewall", message, format!("unless that is intended, route {} through {own} in {from}", path.address))
     })
 }

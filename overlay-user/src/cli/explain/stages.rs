@@ -1,0 +1,200 @@
+//! The stages of a real client: it resolves a name, connects, and sends full-size packets.
+
+use anyhow::Result;
+use overlay_api::types::Problem;
+use overlay_host::traffic::Probe;
+use serde::Serialize;
+
+use super::{
+    Explanation,
+    cause::{self, LARGE_PACKETS_LOST, NOT_RESOLVED, REACHED, STALLED, caveat, with_caveats},
+    dns::{self, Name, Unresolved},
+    evidence::Evidence,
+    follow,
+    path::Directory,
+    underlay,
+};
+use crate::cli::{agents::Agents, args::Explain, container};
+
+/// How many further containers with the name of the destination are probed.
+const MAX_NAMESAKES: usize = 7;
+/// The causes that make a client try the next address at once.
+const IMMEDIATE: [&str; 5] = ["no_egress", "no_container_route", "no_listener", "other_listener", "rejected"];
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "snake_case", tag = "result", content = "detail")]
+pub(super) enum Stage {
+    Passed(Option<String>),
+    Failed(Option<String>),
+    NotTested(Option<String>),
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Stages {
+    name: Stage,
+    pub(super) connect: Stage,
+    pub(super) full_size: Stage,
+}
+
+impl Stage {
+    /// The last stage, unless it has failed.
+    pub(super) fn of_size(evidence: &Evidence) -> Self {
+        match (evidence.pings.passed, evidence.segments.passed) {
+            _ if evidence.lost_pings().is_some() => Self::NotTested(Some("large pings get no reply".into())),
+            (Some(length), _) => Self::Passed(Some(format!("{length} bytes in both directions"))),
+            (_, Some(length)) => Self::Passed(Some(format!("{length} bytes, tested only to the server"))),
+            (None, None) => Self::NotTested(Some("pings are ignored, or a policy may deny them".into())),
+        }
+    }
+}
+
+impl Stages {
+    /// What a cause alone says about them.
+    pub(super) fn of(cause: &Problem) -> Self {
+        let (connect, full_size) = match cause.code.as_str() {
+            NOT_RESOLVED | "not_traced" => (Stage::NotTested(None), Stage::NotTested(None)),
+            REACHED => (Stage::Passed(None), Stage::NotTested(None)),
+            STALLED | LARGE_PACKETS_LOST => (Stage::Passed(None), Stage::Failed(None)),
+            _ => (Stage::Failed(None), Stage::NotTested(None)),
+        };
+        Self { name: Stage::NotTested(None), connect, full_size }
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let all = [("name", &self.name), ("connect", &self.connect), ("full-size packet", &self.full_size)];
+        let line = |(name, stage): (&str, &Stage)| {
+            let (result, detail) = match stage {
+                Stage::Passed(detail) => ("passed", detail),
+                Stage::Failed(detail) => ("failed", detail),
+                Stage::NotTested(detail) => ("not tested", detail),
+            };
+            format!(
+                "{name}: {result}{}",
+                detail.as_ref().map(|text| format!(" ({text})")).unwrap_or_default()
+            )
+        };
+        all.map(line).join("\n")
+    }
+}
+
+/// A container whose connection is explained.
+pub(super) struct Client<'a> {
+    pub(super) agents: &'a mut Agents,
+    pub(super) directory: &'a Directory,
+    pub(super) from: &'a str,
+    pub(super) args: &'a Explain,
+}
+
+impl Client<'_> {
+    pub(super) async fn run(&mut self, to: &str) -> Result<Explanation> {
+        let (directory, from, name) = (self.directory, self.from, &self.args.name);
+        if directory.lacks(to) {
+            return self.follow_unknown(to).await;
+        }
+        let path = directory.path(from, to, self.args.port)?;
+        let can_ask = self.agents.kubernetes.is_none() && cause::without_probe(&path).is_none();
+        if !can_ask || !directory.is_host_name(name) {
+            return self.follow_all(to).await;
+        }
+        let failure = match dns::resolve(self.agents, &path.from, name, path.network.dns).await? {
+            Ok(found) if directory.has_address(to, found.address) => {
+                return self.follow_name(to, found).await;
+            }
+            // Another driver's network may connect the two containers.
+            Ok(Name { address, .. }) if directory.is_external(&address.to_string()) => {
+                let warning = format!("{from} resolves {name} to {address}, which was not tested");
+                let other = caveat(warning, format!("check the hosts and resolv.conf of {from}"));
+                let found = self.follow_all(to).await?;
+                return Ok(Explanation { cause: with_caveats(found.cause, [other]), ..found });
+            }
+            Ok(found) => return self.follow_name(&found.address.to_string(), found).await,
+            Err(failure) => failure,
+        };
+        let (mut found, network) = (self.follow_all(to).await?, cause::label(&path.network));
+        let why = &failure.cause.message;
+        found.stages.name = Stage::Failed(Some(why.clone()));
+        // A fault of the connection is usually that of the lookup too.
+        if found.is_reached() && path.network.dns {
+            found.cause = self.follow_resolver(failure).await?.cause;
+        } else if found.is_reached() {
+            found.cause.message =
+                format!("{why}, and network {network} has no DNS; by address, {}", found.cause.message);
+        }
+        Ok(found)
+    }
+
+    async fn follow(&mut self, to: &str, probe: Probe) -> Result<Explanation> {
+        follow(self.agents, self.directory, &self.directory.path(self.from, to, probe)?).await
+    }
+
+    /// A client may get any container with that name from DNS.
+    async fn follow_all(&mut self, to: &str) -> Result<Explanation> {
+        let (directory, probe) = (self.directory, self.args.port);
+        let mut others =
+            directory.namesakes(&directory.path(self.from, to, probe)?, to).into_iter().take(MAX_NAMESAKES);
+        let mut found = self.follow(to, probe).await?;
+        while found.is_reached()
+            && let Some(other) = others.next()
+        {
+            found = self.follow(other, probe).await?;
+        }
+        Ok(found)
+    }
+
+    /// The name has an address, which belongs to `to`.
+    async fn follow_name(&mut self, to: &str, name: Name) -> Result<Explanation> {
+        let (Name { address, ipv6, origin, mut caveats }, name) = (name, &self.args.name);
+        let mut found = self.follow_all(to).await?;
+        if found.is_reached()
+            && let Some(address) = ipv6
+        {
+            let Problem { code, message, fix, .. } =
+                self.follow(&address.to_string(), self.args.port).await?.cause;
+            if code != REACHED && !IMMEDIATE.contains(&code.as_str()) {
+                caveats.push(caveat(format!("clients try {address} first, which fails: {message}"), fix));
+            }
+        }
+        let detail = Some(format!("{name} resolves to {address} by {origin}"));
+        found.stages.name =
+            if self.agents.kubernetes.is_some() { Stage::NotTested(detail) } else { Stage::Passed(detail) };
+        Ok(Explanation { cause: with_caveats(found.cause, caveats), ..found })
+    }
+
+    /// Explains a failed lookup, and the path to a resolver that does not reply.
+    async fn follow_resolver(&mut self, Unresolved { cause, silent }: Unresolved) -> Result<Explanation> {
+        let stages = Stages { name: Stage::Failed(None), ..Stages::of(&cause) };
+        if let Some(resolver) = silent {
+            let mut found = self.follow(&resolver.to_string(), Probe::Udp(overlay_common::dns::PORT)).await?;
+            if !found.is_reached() {
+                found.cause.message = format!("{}: {}", cause.message, found.cause.message);
+                return Ok(Explanation { stages, ..found });
+            }
+        }
+        Ok(Explanation { stages, ..Explanation::new(self.args.from.clone(), self.args.to.clone(), cause) })
+    }
+
+    /// The destination is a domain, or may be on a node whose endpoints are unknown.
+    async fn follow_unknown(&mut self, to: &str) -> Result<Explanation> {
+        let Directory { endpoints, dead_nodes, silent_agents, .. } = self.directory;
+        if dns::is_domain(to) {
+            match dns::resolve(self.agents, container::local(endpoints, self.from)?[0], to, true).await? {
+                Ok(name) => return self.follow_name(&name.address.to_string(), name).await,
+                Err(Unresolved { silent: None, .. }) if !dead_nodes.is_empty() => {}
+                Err(failure) => return self.follow_resolver(failure).await,
+            }
+        }
+        let Some(node) = dead_nodes.iter().chain(silent_agents).next() else {
+            return self.follow_all(to).await;
+        };
+        let mut cause = if dead_nodes.is_empty() {
+            let message = format!("{to} is unknown, and may be on node {node}, whose agent does not reply");
+            Problem::new("node_not_asked", message, "start the agent there, or check the name")
+        } else {
+            cause::of_dead_nodes(to, dead_nodes)
+        };
+        if let Some(fault) = underlay::find(self.agents, &cause, Some(node)).await? {
+            cause = Problem { message: format!("{}; {}", cause.message, fault.message), ..fault };
+        }
+        Ok(Explanation::new(self.args.from.clone(), self.args.to.clone(), cause))
+    }
+}
