@@ -160,10 +160,14 @@ impl Inspector {
         let stops_discovery =
             discovery.iter().filter_map(|journey| journey.stopped_by.as_ref()).find(|rule| !rule.is_ours());
         let (errors, journeys): (Vec<_>, Vec<_>) = journeys.into_iter().partition(is_error);
+        let mut replied = BTreeSet::new();
         for journey in journeys.iter().copied() {
             let (source, destination) = (journey.first.source, journey.first.destination);
             let is_reply = !self.selector.is_client(source);
-            if !is_reply && self.port.is_none_or(|port| port == destination.port()) {
+            // A connection whose reply comes first is older than the trace, and its client may only reset it.
+            if is_reply {
+                replied.insert(destination.port());
+            } else if self.port == Some(destination.port()) && !replied.contains(&source.port()) {
                 ports.insert(source.port());
             }
             let client = if is_reply { destination } else { source };

@@ -143,7 +143,9 @@ impl Request {
                 let inspector =
                     Inspector::start(Place { name: name.to_owned(), is_host: false }, &start).ok();
                 let recording = KernelDrops::start();
-                let (outcome, source_port) = probe.send_from(port, to, TRACED_TIMEOUT)?;
+                // The trace must see neighbour discovery, which is repeated once a second.
+                let timeout = if to.is_ipv6() { 2 * TRACED_TIMEOUT } else { TRACED_TIMEOUT };
+                let (outcome, source_port) = probe.send_from(port, to, timeout)?;
                 let drops = recording.map(|mut recording| recording.take()).unwrap_or_default();
                 let packets = inspector.map(|mut inspector| inspector.packets(&drops)).unwrap_or_default();
                 Ok(Observation { outcome, source_port, packets, ..Observation::default() })
