@@ -9,10 +9,7 @@ use overlay_host::{
     forwarding::Family,
     netlink::{Host, anchor::Anchor, wireguard},
 };
-use overlay_model::{
-    paths::{ABSENCE_FILE, ENGINE_FILE, NAT_FILE, Paths, RESPONDERS_FILE, STATUS_FILE, UNDERLAY_FILE},
-    wireguard::KEY_FILE,
-};
+use overlay_model::paths::{ABSENCE_FILE, ENGINE_FILE, Paths, STATUS_FILE, state};
 use overlay_util::{
     dir_lock,
     files::{self, ignore_missing},
@@ -99,24 +96,13 @@ fn remove_devices() -> Result<(), String> {
 fn remove_files(dir: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_file(dir.join("overlay.sock")))?;
     DetachQueue::of(dir).remove()?;
+    state::remove(dir, |owner| !owner.is_docker())?;
     for name in [
         ENGINE_FILE,
         STATUS_FILE,
-        UNDERLAY_FILE,
-        NAT_FILE,
-        RESPONDERS_FILE,
         ABSENCE_FILE,
-        "backends.json",
-        "bindings.json",
-        "gossip.json",
-        "peers.json",
-        "keyring.json",
-        "join.json",
-        "events.json",
-        KEY_FILE,
         overlay_dns::ZONE_FILE,
         overlay_dns::LOG_FILE,
-        overlay_kubernetes::PODS_FILE,
         overlay_kubernetes::SERVER_FILE,
     ] {
         files::remove(&dir.join(name))?;

@@ -1,8 +1,9 @@
 //! An agent starts with damaged state files while its containers run, or after a reboot.
 
-use std::{fs, path::PathBuf};
+use std::{collections::BTreeMap, fs};
 
-use overlay_lab::{Load, figure, wait_for};
+use overlay_lab::{Host, Load, figure, full, wait_for};
+use overlay_model::paths::state::{self, BINDINGS, GOSSIP, PEERS};
 use overlay_tests::{
     fleet::Fleet,
     support::{container, endpoint, veths},
@@ -11,18 +12,45 @@ use serde_json::Value;
 
 use crate::site::{ROUTED, TIMEOUT, fleet, host_address, ok, wait_healthy, wait_reaches};
 
-/// The files that the agent needs.
-const FILES: [&str; 6] =
-    ["gossip.json", "peers.json", "bindings.json", "join.json", "keyring.json", "wireguard.key"];
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    Missing,
+    Empty,
+    Truncated,
+    Stale,
+}
 
-fn state_file(fleet: &Fleet, host: usize, name: &str) -> PathBuf {
-    fleet.lab.hosts[host].state_dir().join(name)
+const DAMAGES: [Damage; 4] = [Damage::Truncated, Damage::Missing, Damage::Stale, Damage::Empty];
+
+/// The content of a host's state files, by name. Panics if the directory has a file that is not declared.
+fn state_files(host: &Host) -> BTreeMap<&'static str, Vec<u8>> {
+    for entry in fs::read_dir(host.state_dir()).expect("a directory") {
+        let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
+        assert!(state::ALL.iter().any(|file| name.starts_with(file.name)), "{name} is not declared");
+    }
+    let read = |name| Some((name, fs::read(host.state_dir().join(name)).ok()?));
+    state::ALL.iter().filter_map(|file| read(file.name)).collect()
+}
+
+/// Damages all state files of a host. Each gets every kind of damage in four rounds.
+fn damage(host: &Host, round: usize, earlier: &BTreeMap<&str, Vec<u8>>) {
+    for ((name, text), damage) in state_files(host).into_iter().zip(DAMAGES.iter().cycle().skip(round)) {
+        println!("{name}: {damage:?}");
+        let path = host.state_dir().join(name);
+        match damage {
+            Damage::Missing => fs::remove_file(path),
+            Damage::Empty => fs::write(path, ""),
+            Damage::Truncated => fs::write(path, &text[..text.len() / 2]),
+            Damage::Stale => fs::write(path, earlier.get(name).unwrap_or(&text)),
+        }
+        .expect(name);
+    }
 }
 
 /// Removes a host's files and their backups, except the seeds and keys.
 fn lose_state(fleet: &Fleet, host: usize) {
-    for name in &FILES[..3] {
-        fleet.lab.hosts[host].remove_state_file(name).expect("it is there");
+    for file in [GOSSIP, PEERS, BINDINGS] {
+        fleet.lab.hosts[host].remove_state_file(file.name).expect("it is there");
     }
 }
 
@@ -40,12 +68,17 @@ fn containers_keep_their_traffic_when_state_files_are_lost() {
     let (listed, ports, b) = (fleet.list(0), devices(&fleet, 1), endpoint(&fleet.lab.hosts[1], "b"));
     let load = Load::with_rate(&fleet.lab, "a", "b", 500).expect("a load");
 
-    fleet.lab.hosts[1].stop_agent().expect("stopped");
-    for (name, content) in FILES.into_iter().zip(["", "{", "\0\0\0\0", "", "", ""]) {
-        fs::write(state_file(&fleet, 1, name), content).expect("written");
+    let earlier = state_files(&fleet.lab.hosts[1]);
+    ok(&fleet.lab.hosts[1], "network create late --subnet 10.9.0.0/24");
+    wait_for("the peer knows the network", TIMEOUT, || fleet.get::<Value>(0, "/v1/networks/late").is_ok());
+    for round in 0..if full() { DAMAGES.len() } else { 1 } {
+        let host = &mut fleet.lab.hosts[1];
+        host.stop_agent().expect("stopped");
+        damage(host, round, &earlier);
+        host.start_agent().expect("started");
+        assert_eq!(endpoint(host, "b"), b, "restored from the backups");
+        ok(host, "network show late");
     }
-    fleet.lab.hosts[1].start_agent().expect("started");
-    assert_eq!(endpoint(&fleet.lab.hosts[1], "b"), b, "restored from the backups");
 
     fleet.lab.hosts[1].stop_agent().expect("stopped");
     lose_state(&fleet, 1);

@@ -2,15 +2,49 @@
 
 use anyhow::{Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, DockerLab},
+    docker::{CONVERGE_TIMEOUT, DockerLab, WEB},
     full, until,
 };
 use serde_json::Value;
 
 use crate::{
-    cli::{AGENT, PLUGIN, kill, overlay, process, rows, text},
+    cli::{AGENT, PLUGIN, is_ours, kill, overlay, process, rows, status_field, text},
+    scenario::{NET, swarm},
     steady::Steady,
 };
+
+#[test]
+fn a_network_that_the_driver_has_lost_is_named_until_its_containers_stop() -> Result<()> {
+    if !is_ours("plugin_crash::a_network_that_the_driver_has_lost_is_named_until_its_containers_stop") {
+        return Ok(());
+    }
+    let lab = swarm("forgot")?;
+    let worker = lab.engine(1)?;
+    let wait_named = |engine, expected: bool| {
+        until(&format!("the network is named: {expected}"), CONVERGE_TIMEOUT, || {
+            let reported = status_field(engine, "problems")? + &status_field(engine, "notes")?;
+            ensure!(reported.contains("state_lost") == expected, "status reports {reported}");
+            Ok(())
+        })
+    };
+    let start = |name| worker.docker(&["run", "--detach", "--name", name, "--network", NET, WEB]);
+    lab.network_create(NET, &["--attachable"])?;
+    start("first")?;
+    wait_named(worker, false)?;
+    for name in ["docker.json", "docker.json.bak"] {
+        std::fs::write(worker.path(format!("/var/lib/overlay/{name}")), "")?;
+    }
+    kill(worker, PLUGIN)?;
+    wait_named(worker, true)?;
+    wait_named(lab.manager()?, false)?;
+    worker.docker(&["rm", "--force", "first"])?;
+    until("the engine has removed the network from the worker", CONVERGE_TIMEOUT, || {
+        ensure!(!worker.docker(&["network", "ls"])?.contains(NET), "it is there");
+        Ok(())
+    })?;
+    start("second")?;
+    wait_named(worker, false)
+}
 
 /// Kills the agent and then the plugin. Each must be restarted with the same endpoints.
 pub(crate) fn crash_and_recover(lab: &DockerLab, steady: &Steady) -> Result<()> {

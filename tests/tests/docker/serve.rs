@@ -9,7 +9,7 @@ use overlay_lab::{
 };
 
 use crate::{
-    cli::{is_ours, rows, text},
+    cli::{is_ours, rows, status_field, text},
     rejections::check_rejections,
     standalone::{SOCKET, Standalone},
     steady::container,
@@ -59,7 +59,32 @@ fn engines_without_a_swarm_share_the_networks_of_the_cluster() -> Result<()> {
     check_compose(&standalone)?;
     check_network_removal(&standalone, &["blue1", "blue2"])?;
     without_a_driver(&standalone)?;
-    check_rejections(&standalone)
+    check_rejections(&standalone)?;
+    check_lost_state(&standalone)
+}
+
+/// `status` names a network that the driver has forgotten, until the remedy is applied.
+fn check_lost_state(standalone: &Standalone) -> Result<()> {
+    let engine = standalone.lab.engine(1)?;
+    let is_named = || -> Result<bool> {
+        let reported = status_field(engine, "problems")? + &status_field(engine, "notes")?;
+        Ok(reported.contains("docker network rm forgotten"))
+    };
+    let create = || standalone.network_create(1, "forgotten", "10.69.0.0/24", &[]);
+    let start = || standalone.docker(1, &["run", "--detach", "--network", "forgotten", WEB]);
+    create()?;
+    ensure!(!is_named()?, "control: the driver knows the network");
+    standalone.stop_driver(1)?;
+    for name in ["docker.json", "docker.json.bak"] {
+        std::fs::write(engine.path(format!("/var/lib/overlay/{name}")), "")?;
+    }
+    standalone.start_driver(1)?;
+    until("the network is named", CONVERGE_TIMEOUT, || is_named()?.then_some(()).context("it is not"))?;
+    ensure!(start().is_err(), "a container starts although status reports a problem");
+    standalone.docker(1, &["network", "rm", "forgotten"])?;
+    create()?;
+    start()?;
+    until("the problem has ended", CONVERGE_TIMEOUT, || (!is_named()?).then_some(()).context("it lasts"))
 }
 
 /// The four web servers of a network. Fails if two have the same address.

@@ -10,14 +10,13 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use overlay_model::paths::Paths;
-use overlay_util::{dir_lock, files};
+use overlay_model::paths::{
+    Paths,
+    state::{PLUGIN_AGENT_CONFIG, PLUGIN_OWNER},
+};
+use overlay_util::dir_lock;
 use serde::{Deserialize, Serialize};
 
-/// The file in the state directory that names its owner.
-pub(super) const OWNER: &str = "engine.json";
-/// The agent's configuration file, in the state directory. The one in /etc is for an agent without a plugin.
-pub(super) const CONFIG: &str = "overlay.toml";
 /// Maximum number of engines that share a file system.
 const MAX_ENGINES: usize = 64;
 /// How long to wait for another plugin of the same engine to exit.
@@ -66,12 +65,11 @@ pub(super) fn of_engine(paths: &Paths, data_root: &Path) -> Option<Paths> {
 }
 
 fn read_owner(paths: &Paths) -> Option<Owner> {
-    serde_json::from_slice(&fs::read(paths.state_dir.join(OWNER)).ok()?).ok()
+    serde_json::from_slice(&fs::read(paths.state_dir.join(PLUGIN_OWNER.name)).ok()?).ok()
 }
 
 /// Returns `None` if another plugin of the same engine is running.
 fn claim_as(paths: &Paths, owner: &Owner) -> anyhow::Result<Option<Claimed>> {
-    let file = |paths: &Paths| paths.state_dir.join(OWNER);
     let is_own = |paths: &Paths| read_owner(paths).is_some_and(|other| other.data_root == owner.data_root);
     let mut all: Vec<Paths> = (1..=MAX_ENGINES).map(|number| numbered(paths, number)).collect();
     all.sort_by_key(|paths| !is_own(paths));
@@ -90,7 +88,7 @@ fn claim_as(paths: &Paths, owner: &Owner) -> anyhow::Result<Option<Claimed>> {
             other.data_root == owner.data_root || other.netns == owner.netns || !other.data_root.exists()
         };
         if read_owner(&paths).is_none_or(is_free) {
-            files::replace(&file(&paths), &serde_json::to_vec(owner)?).with_context(unusable)?;
+            PLUGIN_OWNER.at(&paths.state_dir).write(&serde_json::to_vec(owner)?).with_context(unusable)?;
             return Ok(Some(Claimed { paths, _lock: lock }));
         }
     }
@@ -107,7 +105,8 @@ fn numbered(paths: &Paths, number: usize) -> Paths {
     };
     let state_dir = of(&paths.state_dir);
     Paths {
-        config: state_dir.join(CONFIG),
+        // The file in /etc is for an agent without a plugin.
+        config: state_dir.join(PLUGIN_AGENT_CONFIG.name),
         run_dir: of(&paths.run_dir),
         pin_dir: of(&paths.pin_dir),
         state_dir,

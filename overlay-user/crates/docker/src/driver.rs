@@ -61,6 +61,8 @@ type DriverResult<T> = Result<T, DriverError>;
 pub(super) struct Driver<A> {
     agent: A,
     scope: Scope,
+    /// The engine's name for a driver that it finds by its socket.
+    name: Option<String>,
     store: Mutex<Store>,
     /// Whether the agent encrypts a network whose options do not say.
     encrypts_by_default: bool,
@@ -92,6 +94,7 @@ impl<A: AgentApi> Driver<A> {
         Self {
             agent,
             scope,
+            name: None,
             store: Mutex::new(store),
             encrypts_by_default: false,
             problems: Mutex::default(),
@@ -107,6 +110,14 @@ impl<A: AgentApi> Driver<A> {
     /// Sets whether the agent encrypts networks by default, which their MTU must allow for.
     pub(super) fn encrypting_by_default(self, encrypts_by_default: bool) -> Self {
         Self { encrypts_by_default, ..self }
+    }
+
+    pub(super) fn named(self, name: Option<String>) -> Self {
+        Self { name, ..self }
+    }
+
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.name.as_deref() == Some(name)
     }
 
     pub(super) const fn agent(&self) -> &A {

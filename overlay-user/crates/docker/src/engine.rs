@@ -78,6 +78,8 @@ pub(super) struct Secrets {
 pub(super) struct Networks {
     /// Their names, by identifier.
     pub(super) names: BTreeMap<String, String>,
+    /// The drivers of those with local scope, by identifier.
+    pub(super) local_drivers: BTreeMap<String, String>,
     /// The names of the internal ones.
     pub(super) internal: BTreeSet<String>,
     /// The names of those of Docker's own overlay driver, by VNI.
@@ -286,6 +288,9 @@ impl Dockerd {
                 .builtin_vnis
                 .extend(vnis.split(',').filter_map(|vni| Some((vni.parse().ok()?, name.clone()))));
             networks.internal.extend((network.internal == Some(true)).then(|| name.clone()));
+            if network.scope.as_deref() == Some("local") {
+                networks.local_drivers.insert(id.clone(), network.driver.unwrap_or_default());
+            }
             networks.names.insert(id, name);
         }
         Ok(networks)

@@ -25,6 +25,7 @@ mod ipam;
 mod key;
 mod leadership;
 mod log;
+mod lost;
 mod managers;
 mod mesh;
 mod names;
@@ -45,7 +46,8 @@ mod wire;
 
 use std::{fs, io, path::Path};
 
-use overlay_util::files::{self, ignore_missing};
+use overlay_model::paths::state::{self, Owner};
+use overlay_util::files::ignore_missing;
 
 pub use self::{
     diagnosis::absent_nodes,
@@ -73,9 +75,7 @@ pub async fn container_name(run_dir: &Path, id: &str) -> Option<String> {
 
 /// Removes the driver's and the plugin's files from the state directory, and the directory itself if it is then empty.
 pub fn remove_files(state_dir: &Path) -> io::Result<()> {
-    for name in [store::FILE, saved_node::FILE, dirs::OWNER, dirs::CONFIG, settings::FILE] {
-        files::remove(&state_dir.join(name))?;
-    }
+    state::remove(state_dir, Owner::is_docker)?;
     log::remove(state_dir)?;
     ignore_missing(fs::remove_dir_all(state_dir.join(plugin::COMMAND_DIR)))?;
     match fs::remove_dir(state_dir) {

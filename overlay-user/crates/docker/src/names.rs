@@ -24,6 +24,7 @@ use super::{
     driver::{Driver, Scope},
     engine::{ALLOW_IPS_LABEL, AllowIps, ContainerName, Dockerd, EngineError, Networks},
     identity,
+    lost::LostNetworks,
     store::{Content, Endpoint},
     unenforced,
 };
@@ -62,7 +63,7 @@ async fn watch<A: AgentApi>(engine: &Dockerd, driver: &Driver<A>) -> Result<(), 
                 None => return Ok(()),
             },
             () = driver.changed() => {}
-            () = sleep(RETRY_INTERVAL), if state.is_incomplete => {}
+            () = sleep(RETRY_INTERVAL), if state.is_incomplete || !state.lost.is_empty() => {}
             // The first tick fires immediately.
             _ = resync.tick() => state.names = None,
         }
@@ -86,6 +87,7 @@ struct SyncState {
     refused: Vec<types::Problem>,
     /// Whether the agent may lack the labels of a running container.
     is_incomplete: bool,
+    lost: LostNetworks,
 }
 
 async fn sync<A: AgentApi>(
@@ -132,6 +134,18 @@ async fn sync<A: AgentApi>(
     refused.sort_by(|one, other| one.message.cmp(&other.message));
     refused.dedup();
     driver.set_problems(ProblemCode::AllowIpsRefused, refused);
+    let created = networks.names.iter().filter(|&(id, name)| match driver.scope() {
+        // A swarm's network exists on a host only while it has containers there.
+        Scope::Swarm => {
+            ours.iter().any(|network| network.name == *id)
+                && containers
+                    .iter()
+                    .any(|(endpoint, container)| container.networks.get(endpoint) == Some(name))
+        }
+        Scope::Cluster => networks.local_drivers.get(id).is_some_and(|name| driver.has_name(name)),
+    });
+    let lost = driver.read(|content| state.lost.update(created, content, driver.scope(), listed));
+    driver.set_problems(ProblemCode::StateLost, lost);
     label_networks(&networks.names, &ours, driver).await;
     let notes = driver.problems(listed, |network| networks.names.contains_key(network));
     let builtin = networks.builtin_vnis.into_iter().map(|(vni, name)| BuiltinNetwork { name, vni });

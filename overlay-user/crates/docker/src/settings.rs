@@ -4,13 +4,9 @@ use std::{fs, io, path::Path};
 
 use anyhow::Context as _;
 use clap::Args;
-use overlay_model::{cluster::check_name, config::EgressSection};
-use overlay_util::files;
+use overlay_model::{cluster::check_name, config::EgressSection, paths::state::PLUGIN_SETTINGS};
 
 use super::agent_config::{AgentConfig, AgentConfigError, Value};
-
-/// The file in the state directory that keeps `CONFIG` when the plugin is removed and created again.
-pub(super) const FILE: &str = "plugin-config";
 
 /// The settings of the managed plugin: `docker plugin set NAME:TAG KEY=...`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
@@ -53,15 +49,16 @@ impl PluginSettings {
     ///
     /// A valid `CONFIG` is saved, and applies to later plugins in which it is unset.
     pub(super) fn resolve(&self, state_dir: &Path) -> anyhow::Result<AgentConfig> {
-        let path = state_dir.join(FILE);
+        let file = PLUGIN_SETTINGS.at(state_dir);
+        let path = file.path();
         let mut config = match &self.agent_config {
             Some(text) => {
                 let config = AgentConfig::parse(text)?;
-                files::replace(&path, text.as_bytes())
+                file.write(text.as_bytes())
                     .with_context(|| format!("cannot save CONFIG in {}", path.display()))?;
                 config
             }
-            None => match fs::read_to_string(&path) {
+            None => match fs::read_to_string(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => AgentConfig::default(),
                 text => AgentConfig::parse(&text.with_context(|| format!("cannot read {}", path.display()))?)
                     .with_context(|| format!("saved in {}", path.display()))?,

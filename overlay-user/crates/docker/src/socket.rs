@@ -31,8 +31,9 @@ pub fn run(paths: &Paths, socket: &Path) -> anyhow::Result<ExitCode> {
         let store = Store::open(&paths.state_dir)
             .with_context(|| format!("cannot read the driver's state in {}", paths.state_dir.display()))?;
         let client = Client::new(socket_path(&paths.run_dir));
+        let driver = Driver::new(AgentClient::new(client, STARTUP_TIMEOUT, ()), Scope::Cluster, store);
         let driver =
-            Arc::new(Driver::new(AgentClient::new(client, STARTUP_TIMEOUT, ()), Scope::Cluster, store));
+            Arc::new(driver.named(socket.file_stem().map(|name| name.to_string_lossy().into_owned())));
         let listener =
             server::bind(socket).with_context(|| format!("cannot listen at {}", socket.display()))?;
         let deleting = Arc::clone(&driver);

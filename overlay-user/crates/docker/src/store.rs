@@ -1,24 +1,15 @@
 //! The driver's persistent state. An engine refers to objects that it created earlier, even after the driver has
 //! restarted.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, io, path::Path};
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
-use overlay_util::{
-    files,
-    state_file::{self, Loaded},
-};
+use overlay_model::paths::state::DOCKER;
+use overlay_util::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use super::address_pools::Allocations;
-
-/// The file, in the state directory.
-pub(super) const FILE: &str = "docker.json";
 
 /// A network that the engine has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +90,7 @@ pub(super) struct Content {
 /// The state and its file.
 #[derive(Debug)]
 pub(super) struct Store {
-    path: PathBuf,
+    file: StateFile,
     content: Content,
 }
 
@@ -107,19 +98,9 @@ impl Store {
     /// Opens the store in a state directory. A corrupt file without a backup is moved aside, so that the driver starts and
     /// the engine can remove its networks and create them again.
     pub(super) fn open(state_dir: &Path) -> io::Result<Self> {
-        let path = state_dir.join(FILE);
-        let content = match state_file::load(&path, |text| serde_json::from_slice(text).ok())? {
-            Loaded::Found(content) => content,
-            Loaded::Missing => Content::default(),
-            Loaded::Corrupt => {
-                tracing::warn!(file = %path.display(), "cannot parse the file; moving it aside");
-                if let Err(error) = files::set_aside(&path) {
-                    tracing::warn!(file = %path.display(), %error, "cannot move the file aside");
-                }
-                Content::default()
-            }
-        };
-        Ok(Self { path, content })
+        let file = DOCKER.at(state_dir);
+        let content = file.read(|text| serde_json::from_slice(text).ok())?.unwrap_or_default();
+        Ok(Self { file, content })
     }
 
     /// The current state.
@@ -132,7 +113,7 @@ impl Store {
         let mut content = self.content.clone();
         change(&mut content);
         if content != self.content {
-            state_file::replace(&self.path, &serde_json::to_vec_pretty(&content)?)?;
+            self.file.write(&serde_json::to_vec_pretty(&content)?)?;
             self.content = content;
         }
         Ok(())
@@ -164,8 +145,8 @@ mod tests {
         store.change(|content| _ = content.networks.insert("n1".into(), network)).expect("kept");
         let again = Store::open(dir.path()).expect("it is read");
         assert_eq!(again.content(), store.content());
-        fs::remove_file(state_file::backup_path(&store.path)).expect("removed");
-        fs::write(dir.path().join(FILE), "{").expect("written");
+        fs::remove_file(overlay_util::state_file::backup_path(store.file.path())).expect("removed");
+        fs::write(dir.path().join(DOCKER.name), "{").expect("written");
         assert_eq!(Store::open(dir.path()).expect("set aside").content(), &Content::default());
         assert!(dir.path().join("docker.json.unreadable-1").exists());
     }
@@ -176,11 +157,11 @@ mod tests {
         let mut store = Store::open(dir.path()).expect("none yet");
         let network = Network { create: NetworkCreate::default(), internal: true, auxiliary: Vec::new() };
         store.change(|content| _ = content.networks.insert("n1".into(), network)).expect("kept");
-        let text = fs::read(&store.path).expect("read");
+        let text = fs::read(store.file.path()).expect("read");
         for length in [None, Some(0), Some(text.len() / 2)] {
             match length {
-                Some(length) => fs::write(&store.path, &text[..length]).expect("written"),
-                None => fs::remove_file(&store.path).expect("removed"),
+                Some(length) => fs::write(store.file.path(), &text[..length]).expect("written"),
+                None => fs::remove_file(store.file.path()).expect("removed"),
             }
             assert_eq!(Store::open(dir.path()).expect("restored").content(), store.content(), "{length:?}");
         }
@@ -204,7 +185,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(dir.path()).expect("none yet");
         // A directory cannot be replaced by a file.
-        fs::create_dir(dir.path().join(FILE)).expect("made");
+        fs::create_dir(dir.path().join(DOCKER.name)).expect("made");
         store
             .change(|content| content.pending_deletes.push(PendingDelete::Network("n1".into())))
             .expect_err("cannot be kept");

@@ -7,15 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use overlay_util::state_file::{self, Loaded};
+use overlay_model::paths::state::{KEYRING, SEEDS};
+use overlay_util::state_file::Loaded;
 use serde::{Deserialize, Serialize};
 
 use crate::transport::{JoinToken, Key, KeyRing, RingError, SharedRing, TokenError};
 
-/// The file of the key ring.
-const RING: &str = "keyring.json";
-/// The file of the seeds.
-const SEEDS: &str = "join.json";
 /// Maximum number of saved seeds.
 const MAX_SEEDS: usize = 64;
 /// Number of seeds in a token: this host, plus fallbacks in case it leaves.
@@ -108,14 +105,14 @@ struct Seeds {
 
 /// The path of the key ring.
 pub fn ring_path(state_dir: &Path) -> PathBuf {
-    state_dir.join(RING)
+    state_dir.join(KEYRING.name)
 }
 
 /// Opens the key ring for an agent, restoring it if it is missing or corrupt.
 pub fn open_ring(state_dir: &Path) -> Result<SharedRing, BootstrapError> {
     let path = ring_path(state_dir);
     KeyRing::restore(&path);
-    match (path.exists(), state_dir.join(SEEDS).exists()) {
+    match (path.exists(), state_dir.join(SEEDS.name).exists()) {
         (true, _) => Ok(SharedRing::open(&path)?),
         (false, true) => Err(BootstrapError::LostRing { path }),
         (false, false) => Err(BootstrapError::None),
@@ -211,8 +208,8 @@ pub fn seeds(state_dir: &Path) -> Result<Vec<SocketAddr>, BootstrapError> {
 }
 
 fn load(state_dir: &Path) -> Result<Seeds, BootstrapError> {
-    let path = state_dir.join(SEEDS);
-    match state_file::load(&path, |text| serde_json::from_slice(text).ok()) {
+    let path = state_dir.join(SEEDS.name);
+    match SEEDS.at(state_dir).load(|text| serde_json::from_slice(text).ok()) {
         Ok(Loaded::Found(seeds)) => Ok(seeds),
         Ok(Loaded::Missing) => Ok(Seeds::default()),
         Ok(Loaded::Corrupt) => Err(BootstrapError::CorruptSeeds { path }),
@@ -229,10 +226,10 @@ fn load_or_reset(state_dir: &Path) -> Result<Seeds, BootstrapError> {
 }
 
 fn save(state_dir: &Path, seeds: &Seeds) -> Result<(), BootstrapError> {
-    let path = state_dir.join(SEEDS);
+    let path = state_dir.join(SEEDS.name);
     let file_error = |error| BootstrapError::File { path: path.clone(), error };
     let text = serde_json::to_vec(seeds).map_err(|error| file_error(error.into()))?;
-    state_file::replace(&path, &text).map_err(file_error)
+    SEEDS.at(state_dir).write(&text).map_err(file_error)
 }
 
 /// Whether an address is local to this host.
@@ -326,12 +323,12 @@ mod tests {
     #[test]
     fn corrupt_seeds_are_restored_from_the_backup_or_a_token() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (path, own) = (dir.path().join(SEEDS), seed("10.88.0.1:7950"));
+        let (path, own) = (dir.path().join(SEEDS.name), seed("10.88.0.1:7950"));
         let created = init(dir.path(), own).expect("created");
         fs::write(&path, "").expect("written");
         assert_eq!(seeds(dir.path()).expect("restored"), [own]);
         fs::write(&path, "").expect("written");
-        fs::remove_file(state_file::backup_path(&path)).expect("it is there");
+        fs::remove_file(overlay_util::state_file::backup_path(&path)).expect("it is there");
         let message = seeds(dir.path()).expect_err("there is no backup").to_string();
         assert!(
             message.contains("join.json is empty or corrupt") && message.contains("cluster join"),

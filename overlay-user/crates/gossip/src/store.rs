@@ -3,7 +3,6 @@
 //! `gossip.json` is written before anything is published, so a node never forgets its own claim. It has a snapshot line
 //! followed by one line per batch of changes, and is compacted when those lines reach the snapshot's size. `peers.json`
 //! may lag: it only keeps a restarted node from treating its peers as dead before their first message arrives.
-//! Each file has a backup.
 
 #[cfg(test)]
 mod tests;
@@ -13,13 +12,14 @@ use std::{
     fs,
     io::{self, Write as _},
     os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use overlay_common::hash::fnv1a;
+use overlay_model::paths::state::{GOSSIP, PEERS};
 use overlay_util::{
     files,
-    state_file::{self, Loaded},
+    state_file::{self, StateFile},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -90,8 +90,8 @@ pub(super) struct SavedPeer {
 /// The state files.
 #[derive(Debug)]
 pub(super) struct Store {
-    own: PathBuf,
-    peers: PathBuf,
+    own: StateFile,
+    peers: StateFile,
     generation: u64,
     name: Option<String>,
     is_refused: bool,
@@ -111,12 +111,12 @@ impl Store {
     /// Fails if the directory cannot be created or a file cannot be read.
     pub(super) fn open(state_dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(state_dir)?;
-        let own = state_dir.join("gossip.json");
-        let saved = read_own(&own)?;
+        let own = GOSSIP.at(state_dir);
+        let saved = read_own(own.path())?;
         let records = parse(&saved.records).into_iter().collect();
         let name = saved.records.get(NAME).cloned();
         let is_refused = saved.records.contains_key(REFUSED);
-        let peers = state_dir.join("peers.json");
+        let peers = PEERS.at(state_dir);
         let generation = saved.generation;
         let edit = |(key, text): (&String, &String)| {
             Some((key.strip_prefix(EDIT)?.parse().ok()?, serde_json::from_str(text).ok()?))
@@ -201,14 +201,14 @@ impl Store {
             self.edits.clone_from(edits);
         }
         let line = line(&changed)?;
-        let log = self.log.take().filter(|(file, _)| is_same_file(file, &self.own));
+        let log = self.log.take().filter(|(file, _)| is_same_file(file, self.own.path()));
         match log {
             Some((mut file, remaining)) if remaining >= line.len() as u64 && !changes.is_empty() => {
                 file.write_all(&line)?;
                 file.sync_data()?;
                 self.log = Some((file, remaining - line.len() as u64));
                 if let Some(Err(error)) = self.backup.as_mut().map(|backup| backup.write_all(&line)) {
-                    state_file::discard_backup(&self.own, &error);
+                    self.own.discard_backup(&error);
                     self.backup = None;
                 }
                 Ok(())
@@ -231,16 +231,15 @@ impl Store {
         records.extend(self.is_refused.then(|| (REFUSED.to_owned(), String::new())));
         change(&mut records, self.edits.keys().map(|count| edit_entry(&self.edits, *count)).collect());
         let line = line(&Own { generation, records })?;
-        files::replace(&self.own, &line)?;
-        self.backup = state_file::write_backup(&self.own, &line);
-        let file = fs::OpenOptions::new().append(true).open(&self.own)?;
+        self.backup = self.own.write_for_appending(&line)?;
+        let file = fs::OpenOptions::new().append(true).open(self.own.path())?;
         self.log = Some((file, MIN_LOG_BYTES.max(line.len() as u64)));
         Ok(())
     }
 
     /// Loads the saved records of the peers.
     pub(super) fn peers(&self) -> io::Result<Vec<SavedPeer>> {
-        let peers: BTreeMap<String, Peer> = read(&self.peers)?.unwrap_or_default();
+        let peers: BTreeMap<String, Peer> = self.peers.read(content)?.unwrap_or_default();
         let saved_peer = |(name, peer): (String, Peer)| {
             let mut records = parse(&peer.records);
             if peer.records.get(KINDS.0).is_none_or(|kinds| kinds != KINDS.1) {
@@ -265,7 +264,7 @@ impl Store {
                 (name, Peer { generation: set.generation, records })
             })
             .collect();
-        state_file::replace(&self.peers, &line(&peers)?)
+        self.peers.write(&line(&peers)?)
     }
 }
 
@@ -337,15 +336,6 @@ fn change(records: &mut Texts, changed: Changed) {
             Some(value) => _ = records.insert(key, value),
             None => _ = records.remove(&key),
         }
-    }
-}
-
-/// The content of a file; `None` if it and its backup are missing or corrupt.
-fn read<T: Serialize + DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match state_file::load(path, content)? {
-        Loaded::Found(content) => Ok(Some(content)),
-        Loaded::Missing => Ok(None),
-        Loaded::Corrupt => set_aside(path).map(|()| None),
     }
 }
 

@@ -25,8 +25,6 @@ mod warnings;
 mod watch;
 
 use std::{
-    fs,
-    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -34,11 +32,11 @@ use std::{
 use overlay_model::{
     cluster::{EndpointId, EndpointRequest},
     config::Config,
-    paths::Paths,
+    paths::{Paths, state::PODS},
     problem::Problem,
     tables::event::Event,
 };
-use overlay_util::tasks::Tasks;
+use overlay_util::{state_file::StateFile, tasks::Tasks};
 use tokio::{sync::watch::Sender, time::timeout};
 
 pub use self::{announce::leave, client::cause, node::Announcement, pods::PodError};
@@ -47,7 +45,7 @@ use self::{pods::Pods, view::View};
 /// The name of the pod network.
 pub const NETWORK: &str = "pods";
 /// The file in the state directory with the names of this node's pods.
-pub const PODS_FILE: &str = "pods.json";
+pub const PODS_FILE: &str = PODS.name;
 /// The file in the run directory with the URL of the kubelet's API server.
 pub const SERVER_FILE: &str = "api-server";
 /// How long a starting agent waits for the initial sync before it serves requests without a cluster.
@@ -63,7 +61,7 @@ struct Shared {
     tasks: Tasks,
     view: Mutex<View>,
     changed: Sender<()>,
-    pods_file: PathBuf,
+    pods_file: StateFile,
 }
 
 /// Wakes its holder when the engine may have new events.
@@ -92,8 +90,8 @@ impl Kubernetes {
         is_attached: impl Fn(&EndpointId) -> bool + Send + 'static,
     ) -> anyhow::Result<Self> {
         let server = client::connect(paths, &config.cluster.kubernetes).await?;
-        let pods_file = paths.state_dir.join(PODS_FILE);
-        let saved = fs::read(&pods_file).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let pods_file = PODS.at(&paths.state_dir);
+        let saved = pods_file.read(|text| serde_json::from_slice(text).ok()).ok().flatten();
         let pods = Pods::new(&config.node.name, saved.unwrap_or_default(), is_attached);
         let mut view = View::new(&config.node.name, &config.cluster.kubernetes, own, pods);
         view.public_address = config.node.public_address;
@@ -201,13 +199,11 @@ impl Kubernetes {
         self.view().note()
     }
 
-    /// Writes without fsync, which would delay every pod. The devices determine which addresses are in use, so losing
-    /// the file loses only pod names and additional source prefixes.
     fn save_pods(&self) {
         let view = self.view();
         let text = serde_json::to_vec(view.pods.saved()).unwrap_or_default();
-        if let Err(error) = fs::write(&self.0.pods_file, text) {
-            tracing::warn!(file = %self.0.pods_file.display(), %error, "cannot save the pod names");
+        if let Err(error) = self.0.pods_file.write(&text) {
+            tracing::warn!(file = %self.0.pods_file.path().display(), %error, "cannot save the pod names");
         }
     }
 

@@ -1,5 +1,7 @@
 //! The file locations of an agent.
 
+pub mod state;
+
 use std::path::PathBuf;
 
 use clap::Args;
@@ -12,11 +14,11 @@ pub const ENGINE_FILE: &str = "engine";
 /// The file in the run directory that the CNI plugin writes whenever STATUS succeeds.
 pub const STATUS_FILE: &str = "cni-status";
 /// The file in the state directory with the underlay that the agent last used.
-pub const UNDERLAY_FILE: &str = "underlay.json";
+pub const UNDERLAY_FILE: &str = state::UNDERLAY.name;
 /// The file in the state directory with the address that is in use for each node behind NAT.
-pub const NAT_FILE: &str = "nat.json";
+pub const NAT_FILE: &str = state::NAT.name;
 /// The file in the state directory with the nodes of a cluster file that have replied to a probe.
-pub const RESPONDERS_FILE: &str = "responders.json";
+pub const RESPONDERS_FILE: &str = state::RESPONDERS.name;
 /// The file in the run directory in which the Docker plugin says why it runs no agent.
 pub const ABSENCE_FILE: &str = "absence.txt";
 /// The variable in which the Docker plugin gives its agent a path to the root that it had before its chroot.

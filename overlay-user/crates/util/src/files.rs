@@ -84,11 +84,11 @@ pub fn set_aside(path: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Removes a file, its backup, their temporary files and its corrupt copies.
+/// Removes a file, its backup, their temporary files, its corrupt copies and the marker of its loss.
 pub fn remove(path: &Path) -> io::Result<()> {
     let aside = (1..=MAX_ASIDE).map(|number| with_suffix(path, &format!("unreadable-{number}")));
     // The backup goes first, because it would restore the file.
-    let copies = ["bak", "bak.new", "new"].map(|extension| with_suffix(path, extension));
+    let copies = ["bak", "bak.new", "new", "lost"].map(|extension| with_suffix(path, extension));
     for path in copies.into_iter().chain([path.to_owned()]).chain(aside) {
         ignore_missing(fs::remove_file(path))?;
     }

@@ -12,11 +12,11 @@ use std::{
 use overlay_api::types::Attachment;
 use overlay_common::hash::fnv1a;
 use overlay_host::netns::OWN;
-use overlay_model::cluster::{EndpointId, EndpointPort};
-use overlay_util::{
-    files,
-    state_file::{self, Loaded},
+use overlay_model::{
+    cluster::{EndpointId, EndpointPort},
+    paths::state::BINDINGS,
 };
+use overlay_util::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 /// The version of the file's format.
@@ -109,7 +109,7 @@ impl<T: Serialize> Section<T> {
 
 /// The bindings, and their file.
 pub(in crate::agent) struct Bindings {
-    path: PathBuf,
+    file: StateFile,
     by_id: ById,
     /// The error of the last read or write.
     error: Option<String>,
@@ -121,35 +121,21 @@ impl Bindings {
     /// Loads the file or its backup. If both are corrupt, the file is renamed and ignored: that loses the
     /// namespace paths, but refusing to start would lose the network.
     pub(in crate::agent) fn open(state_dir: &Path) -> Self {
-        let path = state_dir.join("bindings.json");
-        let mut this = Self { path, by_id: BTreeMap::new(), error: None, is_version_1: false };
+        let file = BINDINGS.at(state_dir);
+        let mut this = Self { file, by_id: BTreeMap::new(), error: None, is_version_1: false };
         if let Err(error) = fs::create_dir_all(state_dir) {
             this.error = Some(format!("cannot save state in {}: {error}", state_dir.display()));
             return this;
         }
-        match state_file::load(&this.path, read) {
-            Ok(Loaded::Found((version, by_id))) => {
+        match this.file.read(read) {
+            Ok(Some((version, by_id))) => {
                 this.by_id = by_id;
                 this.is_version_1 = version == VERSION_1;
             }
-            Ok(Loaded::Corrupt) => this.set_aside(),
-            Ok(Loaded::Missing) => {}
-            Err(error) => this.error = Some(format!("cannot read {}: {error}", this.path.display())),
+            Ok(None) => {}
+            Err(error) => this.error = Some(format!("cannot read {}: {error}", this.file.path().display())),
         }
         this
-    }
-
-    /// Renames a file that cannot be read.
-    fn set_aside(&mut self) {
-        match files::set_aside(&self.path) {
-            Ok(aside) => tracing::warn!(
-                file = %aside.display(),
-                "the list of bound endpoints cannot be read and was set aside; endpoints are recovered from their interface names"
-            ),
-            Err(error) => {
-                self.error = Some(format!("cannot read {}, nor set it aside: {error}", self.path.display()));
-            }
-        }
     }
 
     pub(in crate::agent) fn get(&self, id: &EndpointId) -> Option<&Binding> {
@@ -256,15 +242,17 @@ impl Bindings {
     pub(in crate::agent) fn remove(&mut self, id: &EndpointId) -> Option<Binding> {
         let binding = self.by_id.remove(id)?;
         if let Err(error) = self.write() {
-            tracing::warn!(file = %self.path.display(), %error, "cannot write the list of bound endpoints");
+            tracing::warn!(file = %self.file.path().display(), %error, "cannot write the list of bound endpoints");
         }
         Some(binding)
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let result = text(&self.by_id).and_then(|text| state_file::replace(&self.path, &text));
-        self.error =
-            result.as_ref().err().map(|error| format!("cannot write {}: {error}", self.path.display()));
+        let result = text(&self.by_id).and_then(|text| self.file.write(&text));
+        self.error = result
+            .as_ref()
+            .err()
+            .map(|error| format!("cannot write {}: {error}", self.file.path().display()));
         result
     }
 }

@@ -3,12 +3,15 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fs, io,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use overlay_api::types::{Change, ChangeKind, NodeState};
-use overlay_model::cluster::{Cluster, Endpoint, EndpointId};
-use overlay_util::files;
+use overlay_model::{
+    cluster::{Cluster, Endpoint, EndpointId},
+    paths::state::EVENTS,
+};
+use overlay_util::state_file::StateFile;
 
 /// The limit for endpoint events, and separately for all others, so that endpoint churn cannot evict the
 /// rest.
@@ -18,7 +21,7 @@ const MAX_FILE_SIZE: u64 = 4 << 20;
 
 /// The events and their file, which has one JSON object per line.
 pub(super) struct History {
-    path: PathBuf,
+    file: StateFile,
     /// Endpoint events, and all others.
     changes: [VecDeque<Change>; 2],
     /// The last recorded state of each node, and its time.
@@ -29,17 +32,16 @@ pub(super) struct History {
 impl History {
     /// Loads the saved events, skipping invalid lines.
     pub(super) fn open(state_dir: &Path) -> Self {
-        let path = state_dir.join("events.json");
         let mut this = Self {
-            path,
+            file: EVENTS.at(state_dir),
             changes: [VecDeque::new(), VecDeque::new()],
             nodes: BTreeMap::new(),
             is_dirty: false,
         };
-        let text = fs::metadata(&this.path)
+        let text = fs::metadata(this.file.path())
             .ok()
             .filter(|found| found.len() <= MAX_FILE_SIZE)
-            .and_then(|_| fs::read_to_string(&this.path).ok());
+            .and_then(|_| fs::read_to_string(this.file.path()).ok());
         for change in
             text.iter().flat_map(|text| text.lines()).filter_map(|line| serde_json::from_str(line).ok())
         {
@@ -141,7 +143,7 @@ impl History {
             serde_json::to_writer(&mut text, &change)?;
             text.push(b'\n');
         }
-        files::replace(&self.path, &text)?;
+        self.file.write(&text)?;
         self.is_dirty = false;
         Ok(())
     }

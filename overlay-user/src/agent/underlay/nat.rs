@@ -3,21 +3,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use overlay_common::{MacAddr, alias, map::MAX_VTEPS, vxlan};
 use overlay_model::{
     cluster::Node,
     nat::{self, Choice, Choices, Responder},
-    paths::NAT_FILE,
+    paths::state::NAT,
     tables::{
         event::{NextHop, Underlay},
         state::State,
     },
 };
 use overlay_probe::{ProbeSpec, Probes, Tunnel};
-use overlay_util::state_file::{self, Loaded};
+use overlay_util::state_file::StateFile;
 
 /// The outer headers of VXLAN over IPv4, and those that WireGuard adds.
 const VXLAN: u16 = 50;
@@ -25,7 +25,7 @@ const WIREGUARD: u16 = 60;
 
 /// The chosen paths. They are saved, so that a restart during an outage does not fail over.
 pub(super) struct NatPaths {
-    file: PathBuf,
+    file: StateFile,
     choices: Choices,
     /// Why the file is outdated.
     save_error: Option<String>,
@@ -33,15 +33,8 @@ pub(super) struct NatPaths {
 
 impl NatPaths {
     pub(super) fn open(state_dir: &Path) -> Self {
-        let file = state_dir.join(NAT_FILE);
-        let choices = match state_file::load(&file, |text| serde_json::from_slice(text).ok()) {
-            Ok(Loaded::Found(choices)) => choices,
-            Ok(Loaded::Missing) => Choices::new(),
-            Ok(Loaded::Corrupt) | Err(_) => {
-                tracing::warn!(file = %file.display(), "cannot read the paths across NAT; probing them again");
-                Choices::new()
-            }
-        };
+        let file = NAT.at(state_dir);
+        let choices = file.read(|text| serde_json::from_slice(text).ok()).ok().flatten().unwrap_or_default();
         Self { file, choices, save_error: None }
     }
 
@@ -73,8 +66,8 @@ impl NatPaths {
 
     pub(super) fn save(&mut self) {
         let text = serde_json::to_vec(&self.choices).map_err(Into::into);
-        let error = text.and_then(|text| state_file::replace(&self.file, &text)).err();
-        self.save_error = error.map(|error| format!("cannot write {}: {error}", self.file.display()));
+        let error = text.and_then(|text| self.file.write(&text)).err();
+        self.save_error = error.map(|error| format!("cannot write {}: {error}", self.file.path().display()));
     }
 
     /// Whether a node has replied at its private address.

@@ -1,11 +1,10 @@
 //! The underlay that the agent last used. After a reboot the agent waits for it, because a VPN may start later, and the
 //! default route would then lead container traffic past the VPN.
 
-use std::{fs, net::IpAddr, path::Path, time::Duration};
+use std::{net::IpAddr, path::Path, time::Duration};
 
 use overlay_host::netlink::{Host, UnderlayError, UnderlaySelect};
-use overlay_model::{cluster::Vteps, config::Config, paths::UNDERLAY_FILE};
-use overlay_util::files;
+use overlay_model::{cluster::Vteps, config::Config, paths::state::UNDERLAY};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -36,7 +35,7 @@ impl Saved {
 
     /// A damaged file counts as missing; the agent writes it again.
     pub(super) fn load(state_dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(state_dir.join(UNDERLAY_FILE)).ok()?).ok()
+        UNDERLAY.at(state_dir).read(|text| serde_json::from_slice(text).ok()).ok()?
     }
 
     pub(super) fn save(&self, state_dir: &Path) {
@@ -44,7 +43,7 @@ impl Saved {
             return;
         }
         let text = serde_json::to_vec(self).map_err(Into::into);
-        if let Err(error) = text.and_then(|text| files::replace(&state_dir.join(UNDERLAY_FILE), &text)) {
+        if let Err(error) = text.and_then(|text| UNDERLAY.at(state_dir).write(&text)) {
             tracing::warn!(%error, "cannot save the underlay; after a reboot the agent will not wait for it");
         }
     }
@@ -86,7 +85,7 @@ pub(in crate::agent) async fn wait_for_underlay(state_dir: &Path, config: &mut C
                 "waiting for the underlay, {} on {}; if this host has another one now, delete {} and restart the agent",
                 saved.vtep,
                 saved.device,
-                state_dir.join(UNDERLAY_FILE).display()
+                state_dir.join(UNDERLAY.name).display()
             ),
             Err(_) => {}
         }

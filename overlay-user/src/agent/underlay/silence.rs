@@ -2,18 +2,18 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, Instant},
 };
 
-use overlay_model::paths::RESPONDERS_FILE;
-use overlay_util::state_file::{self, Loaded};
+use overlay_model::paths::state::RESPONDERS;
+use overlay_util::state_file::StateFile;
 
 /// How long a node that has never replied may be starting.
 const START_TIME: Duration = Duration::from_mins(1);
 
 pub(super) struct Silence {
-    file: PathBuf,
+    file: StateFile,
     /// The nodes that have ever replied.
     responders: BTreeSet<String>,
     /// Since when each other node is probed.
@@ -22,11 +22,9 @@ pub(super) struct Silence {
 
 impl Silence {
     pub(super) fn open(state_dir: &Path) -> Self {
-        let file = state_dir.join(RESPONDERS_FILE);
-        let responders = match state_file::load(&file, |text| serde_json::from_slice(text).ok()) {
-            Ok(Loaded::Found(responders)) => responders,
-            Ok(Loaded::Missing | Loaded::Corrupt) | Err(_) => BTreeSet::new(),
-        };
+        let file = RESPONDERS.at(state_dir);
+        let responders =
+            file.read(|text| serde_json::from_slice(text).ok()).ok().flatten().unwrap_or_default();
         Self { file, responders, since: BTreeMap::new() }
     }
 
@@ -44,8 +42,8 @@ impl Silence {
         if self.responders != responders {
             self.responders = responders;
             let text = serde_json::to_vec(&self.responders).map_err(Into::into);
-            if let Err(error) = text.and_then(|text| state_file::replace(&self.file, &text)) {
-                tracing::warn!(%error, "cannot write {}", self.file.display());
+            if let Err(error) = text.and_then(|text| self.file.write(&text)) {
+                tracing::warn!(%error, "cannot write {}", self.file.path().display());
             }
         }
     }

@@ -4,15 +4,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io, mem,
-    path::PathBuf,
 };
 
 use overlay_model::{
     cluster::{Endpoint, EndpointId, Service, ServiceId, policy::Policy},
-    paths::Paths,
+    paths::{Paths, state::BACKENDS},
     tables::event::Event,
 };
-use overlay_util::state_file::{self, Loaded};
+use overlay_util::state_file::{Loaded, StateFile};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +25,7 @@ struct Backend {
 #[derive(Default)]
 pub(super) struct Backends {
     /// The state file, and a copy that lasts as long as the containers: until a reboot.
-    files: [PathBuf; 2],
+    files: Vec<StateFile>,
     named: BTreeSet<String>,
     services: Vec<(ServiceId, Service)>,
     known: BTreeMap<EndpointId, Backend>,
@@ -35,16 +34,18 @@ pub(super) struct Backends {
 
 impl Backends {
     pub(super) fn open(paths: &Paths) -> io::Result<Self> {
-        let files = [&paths.state_dir, &paths.run_dir].map(|dir| dir.join("backends.json"));
+        let files = vec![BACKENDS.at(&paths.state_dir), BACKENDS.at(&paths.run_dir)];
+        let mut corrupt = Vec::new();
         for file in &files {
-            match state_file::load(file, |text| serde_json::from_slice(text).ok())? {
+            match file.load(|text| serde_json::from_slice(text).ok())? {
                 Loaded::Found(known) => {
                     return Ok(Self { files, known, is_unsaved: true, ..Self::default() });
                 }
                 Loaded::Missing => {}
-                Loaded::Corrupt => tracing::warn!(file = %file.display(), "the file is corrupt"),
+                Loaded::Corrupt => corrupt.push(file),
             }
         }
+        corrupt.into_iter().for_each(StateFile::record_loss);
         Ok(Self { files, ..Self::default() })
     }
 
@@ -97,7 +98,7 @@ impl Backends {
     pub(super) fn save(&mut self) -> io::Result<()> {
         if self.is_unsaved {
             let text = serde_json::to_vec(&self.known)?;
-            self.files.iter().try_for_each(|file| state_file::replace(file, &text))?;
+            self.files.iter().try_for_each(|file| file.write(&text))?;
             self.is_unsaved = false;
         }
         Ok(())

@@ -12,7 +12,10 @@ use overlay_api::{
     client::{Client, segment},
     socket_path,
 };
-use overlay_model::{config::GOSSIP_PORT, paths::Paths};
+use overlay_model::{
+    config::GOSSIP_PORT,
+    paths::{Paths, state::PLUGIN_OWNER},
+};
 use overlay_util::{dir_lock, files};
 use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
@@ -107,8 +110,8 @@ impl Node<'_> {
     async fn install(&self) -> Result<String> {
         let privileges = self.check().await?;
         let (name, is_new) = (self.options.name(), self.dirs().is_none());
-        let is_plain_agent =
-            socket_path(&self.paths.run_dir).exists() && !self.paths.state_dir.join(dirs::OWNER).exists();
+        let is_plain_agent = socket_path(&self.paths.run_dir).exists()
+            && !self.paths.state_dir.join(PLUGIN_OWNER.name).exists();
         ensure!(
             !is_plain_agent || (self.host.check_agent_stopped)(self.paths).is_ok(),
             "an agent runs on this host without the plugin; stop it, and run `overlay uninstall`"

@@ -173,7 +173,8 @@ fn known_after_a_restart(skipped: &[&str], kinds: Option<&str>) -> usize {
     }
     Store::open(dir.path()).expect("opened").save_peers(&known, "h1").expect("kept");
     let path = dir.path().join("peers.json");
-    let mut peers: BTreeMap<String, super::Peer> = super::read(&path).expect("read").expect("there");
+    let mut peers: BTreeMap<String, super::Peer> =
+        super::content(&fs::read(&path).expect("read")).expect("there");
     for peer in peers.values_mut() {
         peer.records.remove(super::KINDS.0).expect("it is kept");
         peer.records.extend(kinds.map(|kinds| (super::KINDS.0.to_owned(), kinds.to_owned())));

@@ -6,10 +6,11 @@ use std::{
 };
 
 use data_encoding::BASE64URL_NOPAD;
+use overlay_model::paths::state::KEYRING;
 use overlay_util::{
     files,
     secret_file::{self, SecretFileError},
-    state_file,
+    state_file::{self, StateFile},
 };
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,10 @@ struct Entry {
     secret: String,
 }
 
+fn file_at(path: &Path) -> StateFile {
+    StateFile::new(path.to_owned(), KEYRING.durability)
+}
+
 impl KeyRing {
     /// Loads a ring from a file that only its owner can read.
     ///
@@ -114,7 +119,7 @@ impl KeyRing {
     pub fn restore(path: &Path) {
         // A symlink points to a key that an administrator keeps out of the state directory.
         if !path.is_symlink() {
-            let _reported_by_open = state_file::load(path, |text| Self::parse(text).ok());
+            let _reported_by_open = file_at(path).load(|text| Self::parse(text).ok());
         }
     }
 
@@ -213,7 +218,7 @@ impl KeyRing {
     fn write(&self) -> Result<(), RingError> {
         let Some(path) = &self.path else { return Ok(()) };
         self.text()
-            .and_then(|text| state_file::replace(path, &text))
+            .and_then(|text| file_at(path).write(&text))
             .map_err(|error| RingError::Unwritable { path: path.clone(), error })
     }
 

@@ -12,15 +12,17 @@ use data_encoding::BASE64;
 use overlay_util::{
     files,
     secret_file::{self, SecretFileError},
+    state_file::StateFile,
 };
 use rustix::rand::{GetRandomFlags, getrandom};
 use x25519_dalek::StaticSecret;
 use zeroize::Zeroizing;
 
 use super::{KEY_LEN, NodeKey, PublicKey, Round};
+use crate::paths::state::WIREGUARD_KEY;
 
 /// The file in the state directory.
-pub const KEY_FILE: &str = "wireguard.key";
+pub const KEY_FILE: &str = WIREGUARD_KEY.name;
 /// Maximum line length: a 44-character key, a space, a 20-digit number, and CRLF.
 const MAX_LINE_LEN: usize = 67;
 /// Maximum number of keys at a time.
@@ -104,7 +106,9 @@ impl PrivateKeys {
             Ok((*round, self.for_round(*round).cloned().map_or_else(PrivateKey::generate, Ok)?))
         };
         let keys = rounds.iter().map(key).collect::<io::Result<Vec<_>>>().map_err(not_written)?;
-        files::replace(&self.path, text(&keys).as_bytes()).map_err(not_written)?;
+        StateFile::new(self.path.clone(), WIREGUARD_KEY.durability)
+            .write(text(&keys).as_bytes())
+            .map_err(not_written)?;
         self.keys = keys;
         Ok(())
     }
