@@ -2,6 +2,10 @@
 //!
 //! A query is the container's frame with `port_mac` as its destination. The reply has that address as its source, and so
 //! names its port even if networks share a subnet.
+//!
+//! The server cannot reach the agent, so it reports a query that a policy denies through the programs. A
+//! report is addressed to `SERVER_MAC`, and holds a datagram from the client to the resolver. Its payload is
+//! the counter of the rule, in host byte order.
 
 use crate::MacAddr;
 

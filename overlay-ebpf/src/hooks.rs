@@ -92,7 +92,7 @@ pub fn from_anchor(ctx: &TcContext) -> i32 {
 #[inline(always)]
 pub fn from_dns(ctx: &TcContext) -> i32 {
     let (pkt, cx) = &mut enter(ctx.skb.skb);
-    let result = dns::deliver_reply(pkt).map_err(Dropped::without_vni);
+    let result = dns::from_server(pkt, cx);
     finish(pkt, cx, result)
 }
 

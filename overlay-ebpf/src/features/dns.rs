@@ -5,16 +5,16 @@
 use overlay_common::{
     DropReason, dns,
     header::{Eth, Ports, protocol},
-    map::dns_rate_slot,
+    map::{Event, dns_rate_slot},
 };
 
 use crate::{
     context::{Context, ContextCell},
-    features::deliver,
+    features::{deliver, events},
     maps,
     packet::{ETH, Skb},
     stage::{stage, stage_enum},
-    verdict::Verdict,
+    verdict::{Dropped, Verdict},
 };
 
 stage_enum!(
@@ -53,12 +53,28 @@ pub(crate) fn send_query(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict,
     pkt.redirect(cx.get()?.hop.fdb.to())
 }
 
-/// Delivers a frame from the server to the port that it names.
+/// Handles a frame from the server: a reply for the port that it names, or the report of a denied query.
 #[inline(always)]
-pub(crate) fn deliver_reply(pkt: &mut Skb) -> Result<Verdict, DropReason> {
-    pkt.pull(ETH)?;
-    let port = dns::port_of(pkt.at::<Eth>(0)?.src).ok_or(DropReason::NoPort)?;
-    maps::port(port)?;
+pub(crate) fn from_server(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, Dropped> {
+    pkt.pull(ETH).map_err(Dropped::without_vni)?;
+    let eth = pkt.at::<Eth>(0).map_err(Dropped::without_vni)?;
+    let port = dns::port_of(eth.src).ok_or(DropReason::NoPort).map_err(Dropped::without_vni)?;
+    let vni = maps::port(port).map_err(Dropped::without_vni)?.vni();
+    if eth.dst == dns::SERVER_MAC {
+        report_denial(pkt, cx, port).map_err(Dropped::without_vni)?;
+        return Err(Dropped { vni, reason: DropReason::PolicyEgress });
+    }
     maps::refund_rate(dns_rate_slot(port), dns::COST);
-    deliver::reply_to(pkt, port)
+    deliver::reply_to(pkt, port).map_err(Dropped::without_vni)
+}
+
+/// Counts and reports a denied query like a packet that the port's rules have dropped.
+#[inline(always)]
+fn report_denial(pkt: &Skb, cx: &mut ContextCell, port: u32) -> Result<(), DropReason> {
+    let counter = pkt.copy(pkt.len().wrapping_sub(size_of::<u64>())).ok_or(DropReason::Malformed)?;
+    let query = &mut cx.get()?.query;
+    query.counter = u64::from_ne_bytes(counter);
+    maps::count_hit(&query.counter);
+    events::report(pkt, cx, Event::POLICY | Event::DROPPED | DropReason::PolicyEgress as u32, 0, port);
+    Ok(())
 }

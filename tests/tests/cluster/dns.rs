@@ -5,12 +5,14 @@ mod load;
 use std::{fs, net::IpAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use overlay_dns::{Failure, lookup};
 use overlay_lab::{Host, Netns, run, until};
 use overlay_tests::{
     LabBuilder,
     dns::{LARGE, OUTSIDE, Upstream, dig},
     support::{links, wait_healthy},
 };
+use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BLUE: &str =
@@ -152,6 +154,13 @@ fn a_container_resolves_its_own_and_the_routed_networks() -> Result<()> {
 }
 
 fn policies_limit_only_forwarding(site: &Site, web: &Netns) -> Result<()> {
+    let denied = || -> Result<Vec<Value>> {
+        let flows = site.lab.hosts[0].query(&["flows", "--denied", "--port", "53"])?;
+        let fields = ["/source/name", "/destination/ip", "/protocol", "/reason", "/policy", "/rule"];
+        let row = |flow: &Value| json!(fields.map(|field| flow.pointer(field)));
+        Ok(flows.as_array().context("no list")?.iter().map(row).collect())
+    };
+    ensure!(denied()?.is_empty(), "control: no policy has denied a lookup");
     for (flag, rules, is_forwarded) in [
         ("--allow-to", "none", false),
         ("--allow-to", "outside 53/udp", true),
@@ -164,7 +173,22 @@ fn policies_limit_only_forwarding(site: &Site, web: &Netns) -> Result<()> {
         let outside = if is_forwarded { format!("NOERROR {}", OUTSIDE.1) } else { "SERVFAIL".to_owned() };
         expect(web, "10.1.0.1", &[(OUTSIDE.0, &outside), ("db +tcp", "NOERROR 10.1.0.3")]).context(rules)?;
     }
-    expect(web, "10.1.0.1", &[("leak.example.test", "SERVFAIL")])
+    expect(web, "10.1.0.1", &[("leak.example.test", "SERVFAIL")])?;
+    let add = "policy add web --network blue --for endpoint:web --replace --deny-to outside";
+    site.overlay(0, add)?;
+    let row = |rule: Option<&str>| json!(["web", "127.0.0.1", "udp", "policy_egress", "web", rule]);
+    until("the denied lookups are flows", TIMEOUT, || {
+        dig(web.command("dig"), "@10.1.0.1 leak.example.test")?;
+        let found = denied()?;
+        ensure!(found == [row(None), row(Some("outside"))], "the flows are {found:?}");
+        Ok(())
+    })?;
+    let reason = "policy web denies 53/udp to 127.0.0.1";
+    let printed = web.run(&["dig", "-r", "@10.1.0.1", OUTSIDE.0])?;
+    ensure!(printed.contains(&format!("EDE: 18 (Prohibited): ({reason})")), "{printed}");
+    let found = web.enter(|| lookup(b"nameserver 10.1.0.1", OUTSIDE.0, true))?;
+    ensure!(matches!(&found, Err(Failure::Refused(_, text)) if text.ends_with(reason)), "{found:?}");
+    Ok(())
 }
 
 fn refusals(site: &Site) -> Result<()> {

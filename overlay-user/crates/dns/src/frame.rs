@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use etherparse::{EtherType, Ethernet2Header, NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
 use overlay_common::{
     MacAddr,
-    dns::{PORT, port_mac, port_of},
+    dns::{PORT, SERVER_MAC, port_mac, port_of},
 };
 
 const HOP_LIMIT: u8 = 64;
@@ -63,13 +63,24 @@ pub(crate) fn parse(frame: &[u8]) -> Option<(Peer, Payload<'_>)> {
 impl Peer {
     /// The frame with a DNS message over UDP.
     pub(crate) fn datagram(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let ethernet = PacketBuilder::ethernet2(port_mac(self.port).octets(), self.mac);
-        let ip = match (self.server, self.address.ip()) {
+        self.udp(self.mac, (self.server, PORT).into(), self.address, message)
+    }
+
+    /// The frame that tells the programs which rule denies a query to a resolver.
+    pub(crate) fn denial(&self, resolver: IpAddr, counter: u64) -> Option<Vec<u8>> {
+        // The gateway stands in for a resolver of the other family.
+        let to = if resolver.is_ipv4() == self.server.is_ipv4() { resolver } else { self.server };
+        self.udp(SERVER_MAC.octets(), self.address, (to, PORT).into(), &counter.to_ne_bytes())
+    }
+
+    fn udp(&self, mac: [u8; 6], from: SocketAddr, to: SocketAddr, message: &[u8]) -> Option<Vec<u8>> {
+        let ethernet = PacketBuilder::ethernet2(port_mac(self.port).octets(), mac);
+        let ip = match (from.ip(), to.ip()) {
             (IpAddr::V4(from), IpAddr::V4(to)) => ethernet.ipv4(from.octets(), to.octets(), HOP_LIMIT),
             (IpAddr::V6(from), IpAddr::V6(to)) => ethernet.ipv6(from.octets(), to.octets(), HOP_LIMIT),
             _ => return None,
         };
-        let udp = ip.udp(PORT, self.address.port());
+        let udp = ip.udp(from.port(), to.port());
         let mut frame = Vec::with_capacity(udp.size(message.len()));
         udp.write(&mut frame, message).ok()?;
         Some(frame)

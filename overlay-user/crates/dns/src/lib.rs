@@ -9,6 +9,7 @@ mod frame;
 mod names;
 mod podman;
 mod process;
+mod refusal;
 mod server;
 mod stub;
 mod tcp;

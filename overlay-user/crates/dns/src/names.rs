@@ -6,6 +6,7 @@ use overlay_common::dns::{DOMAIN, PORT};
 
 use crate::{
     podman::Bridge,
+    refusal::Refusal,
     zone::{Client, Host, Kind, Network, Zone},
 };
 
@@ -78,7 +79,11 @@ impl Names {
 
     /// The resolvers that a client may use for other names. As in aardvark-dns, its own replace those of its networks, which
     /// replace the host's.
-    pub(crate) fn resolvers(&self, client: &Client, of_host: &[SocketAddr]) -> Vec<SocketAddr> {
+    pub(crate) fn resolvers<'c>(
+        &self,
+        client: &'c Client,
+        of_host: &[SocketAddr],
+    ) -> Result<Vec<SocketAddr>, Refusal<'c>> {
         let bridges = || self.bridges(client).map(|(bridge, _)| bridge);
         let podman = client.podman.as_ref();
         let own = podman.and_then(|podman| bridges().next()?.containers.get(&podman.id));
@@ -88,11 +93,21 @@ impl Names {
                 client.own_resolvers.iter().chain(bridges().flat_map(|bridge| &bridge.resolvers)).collect()
             }
         };
-        let of_host = of_host.iter().copied().filter(|_| listed.is_empty());
-        let bridged = podman.filter(|_| bridges().any(|bridge| !bridge.is_internal));
-        let paths = bridged.map_or(&client.resolvers, |podman| &podman.resolvers);
-        let all = listed.iter().map(|ip| SocketAddr::new(**ip, PORT)).chain(of_host);
-        all.filter(|resolver| paths.iter().any(|path| path.allows(resolver.ip()))).collect()
+        let mut all: Vec<_> = listed.into_iter().map(|ip| SocketAddr::new(*ip, PORT)).collect();
+        if all.is_empty() {
+            all.extend(of_host);
+        }
+        let paths = match podman {
+            Some(podman) if bridges().any(|bridge| !bridge.is_internal) => &podman.resolvers,
+            _ => &client.resolvers,
+        };
+        let path = paths.first().ok_or(Refusal::NoEgress)?;
+        let first = all.first().ok_or(Refusal::NoResolver)?.ip();
+        all.retain(|resolver| paths.iter().any(|path| path.allows(resolver.ip())));
+        if all.is_empty() {
+            return Err(Refusal::Policy { resolver: first, rule: path.rule_against(first) });
+        }
+        Ok(all)
     }
 
     /// Looks up `NAME`, `NAME.NETWORK`, one of them below `DOMAIN`, or `NAME.dns.podman`. The name is in lower case, without a final dot.

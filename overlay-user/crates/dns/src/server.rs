@@ -12,6 +12,7 @@ use crate::{
     answer::{Answer, Request, encode, shorten},
     frame::{self, Payload, Peer},
     names::Names,
+    refusal::Refusal,
     tcp::Connections,
     zone::Zone,
 };
@@ -153,14 +154,22 @@ impl Server {
             Answer::Forward(_) if client.has_next_resolver => {
                 self.respond(&query, query.request.fail(ResponseCode::ServFail), now);
             }
-            Answer::Forward(otherwise) => {
-                let resolvers = self.names.resolvers(client, &self.resolvers);
-                if resolvers.is_empty() {
-                    self.respond(&query, query.request.fail(otherwise), now);
-                } else if let Some(query) = self.begin_wait(query, now) {
-                    self.forwards.push((query, resolvers));
+            Answer::Forward(otherwise) => match self.names.resolvers(client, &self.resolvers) {
+                Ok(resolvers) => {
+                    if let Some(query) = self.begin_wait(query, now) {
+                        self.forwards.push((query, resolvers));
+                    }
                 }
-            }
+                Err(refusal) => {
+                    // The programs limit the rate of these reports, like that of all drops.
+                    if let Refusal::Policy { resolver, rule: Some(rule) } = refusal {
+                        self.frames.extend(query.peer.denial(resolver, rule.counter));
+                    }
+                    let mut response = query.request.fail(otherwise);
+                    refusal.add_to(&mut response);
+                    self.respond(&query, response, now);
+                }
+            },
         }
     }
 

@@ -7,15 +7,17 @@ use std::{
 };
 
 use hickory_proto::{
-    op::{Message, Query, ResponseCode},
+    op::{Edns, Message, Query, ResponseCode},
     rr::{Name, RecordType},
 };
 use resolv_conf::Config;
 
-use crate::forward::resolvers;
+use crate::{forward::resolvers, refusal::reason_of};
 
 /// Longer than our own server waits for the host's resolvers.
 const TIMEOUT: Duration = Duration::from_millis(4500);
+/// A server that refuses a query does so at once.
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 /// glibc's former limit of the search list.
 const MAX_DOMAINS: usize = 6;
 
@@ -28,7 +30,7 @@ pub enum Failure {
     Unknown(IpAddr),
     /// Its response is truncated, and it does not reply over TCP.
     Truncated(IpAddr),
-    /// It replies with this error.
+    /// It replies with this error, which is followed by its reason if it gives one.
     Refused(IpAddr, String),
 }
 
@@ -78,22 +80,28 @@ fn ask(resolver: SocketAddr, name: &str, is_v4: bool) -> Result<IpAddr, Failure>
     query.metadata.recursion_desired = true;
     let name = Name::from_ascii(name).map_err(|_| unknown.clone())?;
     query.add_query(Query::query(name, if is_v4 { RecordType::A } else { RecordType::AAAA }));
-    let mut response = exchange(resolver, &query).ok_or_else(|| Failure::Silent(resolver.ip()))?;
+    let mut response = exchange(resolver, &query, TIMEOUT).ok_or_else(|| Failure::Silent(resolver.ip()))?;
     if response.metadata.truncation {
         response = exchange_over_tcp(resolver, &query).ok_or_else(|| Failure::Truncated(resolver.ip()))?;
     }
     let code = response.metadata.response_code;
     if code != ResponseCode::NoError && code != ResponseCode::NXDomain {
-        return Err(Failure::Refused(resolver.ip(), code.to_string()));
+        // Only a query with EDNS gets a reason. The first has none, like those of glibc and musl.
+        query.edns = Some(Edns::new());
+        let text = match exchange(resolver, &query, REASON_TIMEOUT).as_ref().and_then(reason_of) {
+            Some(reason) => format!("{code}: {reason}"),
+            None => code.to_string(),
+        };
+        return Err(Failure::Refused(resolver.ip(), text));
     }
     response.answers.iter().find_map(|record| record.data.ip_addr()).ok_or(unknown)
 }
 
-fn exchange(resolver: SocketAddr, query: &Message) -> Option<Message> {
+fn exchange(resolver: SocketAddr, query: &Message, timeout: Duration) -> Option<Message> {
     let any: IpAddr =
         if resolver.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let (socket, mut buffer) = (UdpSocket::bind((any, 0)).ok()?, [0; 1500]);
-    socket.connect(resolver).and(socket.set_read_timeout(Some(TIMEOUT))).ok()?;
+    socket.connect(resolver).and(socket.set_read_timeout(Some(timeout))).ok()?;
     socket.send(&query.to_vec().ok()?).ok()?;
     let length = socket.recv(&mut buffer).ok()?;
     Message::from_vec(&buffer[..length]).ok()

@@ -115,9 +115,30 @@ pub(crate) struct Resolvers {
     /// `None` for all.
     pub(crate) allowed: Option<Vec<IpNet>>,
     pub(crate) denied: Vec<IpNet>,
+    /// The rules behind both lists. They only explain a denial.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rules: Vec<Restriction>,
+}
+
+/// A deny rule of a policy, or its allow rules as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Restriction {
+    pub(crate) policy: String,
+    /// The `PolicyId` of its counter.
+    pub(crate) counter: u64,
+    /// The resolvers that a deny rule matches; `None` for the allow rules.
+    pub(crate) denied: Option<Vec<IpNet>>,
 }
 
 impl Resolvers {
+    /// The rule that is responsible for a resolver that is not allowed. Deny rules come first.
+    pub(crate) fn rule_against(&self, resolver: IpAddr) -> Option<&Restriction> {
+        let denies =
+            |rule: &&Restriction| rule.denied.iter().flatten().any(|prefix| prefix.contains(&resolver));
+        self.rules.iter().find(denies).or_else(|| self.rules.iter().find(|rule| rule.denied.is_none()))
+    }
+
     pub(crate) fn allows(&self, resolver: IpAddr) -> bool {
         let has = |prefixes: &Vec<IpNet>| prefixes.iter().any(|prefix| prefix.contains(&resolver));
         self.allowed.as_ref().is_none_or(has) && !has(&self.denied)

@@ -10,12 +10,12 @@ use overlay_common::dns::PORT;
 use overlay_model::{
     cluster::{
         Cluster, Endpoint, EndpointId, Protocol, check_dns_name,
-        policy::{Peer, Ports, Rule, STARTING_LABEL},
+        policy::{Direction, Peer, Ports, Rule, STARTING_LABEL},
     },
-    tables::state::State,
+    tables::{policy::PolicyId, state::State},
 };
 
-use super::{Client, Host, Kind, Network, PodmanClient, Resolvers, Zone};
+use super::{Client, Host, Kind, Network, PodmanClient, Resolvers, Restriction, Zone};
 
 /// A local endpoint with a container.
 pub struct Attached<'s> {
@@ -142,15 +142,27 @@ fn resolvers(cluster: &Cluster, container: &[&Endpoint], has_bridge: bool) -> Ve
             || endpoint.identity.as_ref().is_some_and(|identity| identity.foreign_egress)
     };
     let allowed = |endpoint: &&Endpoint| {
-        let policies = cluster.policies.values().filter(|policy| {
+        let policies = cluster.policies.iter().filter(|(_, policy)| {
             !policy.audit
                 && endpoint.network == policy.network
                 && policy.subjects.restricts(cluster, endpoint)
         });
         let mut resolvers = Resolvers::default();
-        for rules in policies.map(|policy| &policy.egress) {
-            resolvers.denied.extend(rules.deny.iter().flat_map(prefixes));
-            if let Some(allow) = &rules.allow {
+        for (name, policy) in policies {
+            let restriction = |rule, denied| Restriction {
+                policy: name.clone(),
+                counter: PolicyId::counter(name, Direction::Egress, rule).0,
+                denied,
+            };
+            for rule in &policy.egress.deny {
+                let denied = prefixes(rule);
+                if !denied.is_empty() {
+                    resolvers.denied.extend(&denied);
+                    resolvers.rules.push(restriction(Some(rule.text.as_str()), Some(denied)));
+                }
+            }
+            if let Some(allow) = &policy.egress.allow {
+                resolvers.rules.push(restriction(None, None));
                 resolvers.allowed.get_or_insert_default().extend(allow.iter().flat_map(prefixes));
             }
         }
