@@ -53,6 +53,8 @@ impl Event {
     pub const KNOWN: u32 = 1 << 13;
     /// Its client is a socket of this host.
     pub const OWN_NODE: u32 = 1 << 14;
+    /// It is the first reply of its connection, and a RST or an ICMP error.
+    pub const ERROR_REPLY: u32 = 1 << 15;
 
     /// Whether any of these flags is set.
     #[inline(always)]

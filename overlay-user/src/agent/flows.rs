@@ -84,7 +84,7 @@ pub(super) fn event_of(packet: &DroppedPacket, device: Option<(Ifindex, Vni)>) -
 type Group = (Ifindex, FlowVerdict, Option<DropReason>);
 
 /// What tells the flows of a group apart.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     vni: u32,
     protocol: Protocol,
@@ -129,7 +129,7 @@ impl Flows {
         events: &[PacketEvent],
         state: &State,
         installed: &Tables,
-        table: &ConnectionTable,
+        table: Option<&ConnectionTable>,
     ) {
         let Some(cluster) = state.cluster() else { return };
         let names = Names::new(cluster, installed);
@@ -138,16 +138,18 @@ impl Flows {
         }
     }
 
-    fn add_one(&mut self, found: &PacketEvent, state: &State, names: &Names<'_>, table: &ConnectionTable) {
+    fn add_one(
+        &mut self,
+        found: &PacketEvent,
+        state: &State,
+        names: &Names<'_>,
+        table: Option<&ConnectionTable>,
+    ) {
         let (event, ifindex) = (found.header.event, Ifindex(found.header.ifindex));
         let ((verdict, reason), time) = (verdict(event), found.time.as_secs());
         let port = names.port(ifindex);
         // A container's own tunnel is not ours to look into.
-        let packet = Packet::read(&found.frame, port.is_none().then_some(self.vxlan_port));
-        if is_routine(&packet, verdict, reason) {
-            return;
-        }
-        let packet = if event.has(Event::REPLY) { packet.reversed() } else { packet };
+        let Some(packet) = request(found, port.is_none().then_some(self.vxlan_port)) else { return };
         let vni = port.filter(|_| found.header.vni == 0).map_or(found.header.vni, |port| port.vni.get());
         let mut ends = [0, 1].map(|end| packet.ips.and_then(|ips| names.endpoint(vni, ips[end])));
         let bound = |end: &Option<(&EndpointId, _)>| end.and_then(|(id, _)| state.bound(id));
@@ -172,7 +174,7 @@ impl Flows {
         let vip = match (bound(&ends[0]), packet.protocol, sockets) {
             _ if reason == Some(DropReason::NoBackend) => sockets.map(|[_, vip]| vip),
             (Some(client), Protocol::Ip(number), Some(sockets)) if event.has(Event::POLICY) => {
-                table.vip(client, number, sockets)
+                table.and_then(|table| table.vip(client, number, sockets))
             }
             _ => None,
         };
@@ -187,6 +189,9 @@ impl Flows {
             is_from_own_node: event.has(Event::OWN_NODE),
             names: ends.map(|end| end.and_then(|(_, endpoint)| endpoint.name.clone())),
         };
+        if event.has(Event::ERROR_REPLY) {
+            return self.mark_refused(ifindex, &key);
+        }
         let (rule, key) = (key.rule, ((ifindex, verdict, reason), Arc::new(key)));
         if event.has(Event::KNOWN) && verdict != FlowVerdict::Dropped && self.history.contains(&key) {
             return;
@@ -210,15 +215,26 @@ impl Flows {
                 policy,
                 rule: rule.flatten(),
                 from_own_node: event.has(Event::OWN_NODE),
+                refused: false,
                 count: 0,
                 first_seen: time,
                 last_seen: time,
             }
         });
-        (flow.count, flow.last_seen) = (flow.count + 1, time);
+        (flow.count, flow.last_seen, flow.refused) = (flow.count + 1, time, false);
         flow.source.port = packet.ports.map(|[port, _]| port);
         if verdict == FlowVerdict::Dropped {
             self.frames.add(found, flow);
+        }
+    }
+
+    fn mark_refused(&mut self, ifindex: Ifindex, key: &Key) {
+        // A reply does not show whether its client is a socket of this host.
+        for is_from_own_node in [false, true] {
+            let key = Arc::new(Key { is_from_own_node, ..key.clone() });
+            if let Some(flow) = self.history.touch_known(((ifindex, FlowVerdict::Allowed, None), key)) {
+                flow.refused = true;
+            }
         }
     }
 
@@ -258,6 +274,20 @@ impl Flows {
             recorded_seconds: (self.recorded + (now - since)).as_secs(),
         }
     }
+}
+
+/// The packet of an event, in the direction from the client; `None` if it belongs in no flow.
+fn request(found: &PacketEvent, vxlan_port: Option<u16>) -> Option<Packet> {
+    let event = found.header.event;
+    if event.has(Event::ERROR_REPLY) {
+        return Packet::refused_by(&found.frame);
+    }
+    let (verdict, reason) = verdict(event);
+    let packet = Packet::read(&found.frame, vxlan_port);
+    if is_routine(&packet, verdict, reason) {
+        return None;
+    }
+    Some(if event.has(Event::REPLY) { packet.reversed() } else { packet })
 }
 
 fn verdict(event: Event) -> (FlowVerdict, Option<DropReason>) {

@@ -43,6 +43,17 @@ impl<G: Ord + Copy, K: Ord + Clone> History<G, K> {
         flow
     }
 
+    /// Like `touch`, but creates no flow.
+    pub(crate) fn touch_known(&mut self, key: (G, K)) -> Option<&mut Flow> {
+        let (cursor, flow) = self.flows.get_mut(&key)?;
+        let group = self.groups.get_mut(&key.0)?;
+        self.cursor += 1;
+        group.remove(cursor);
+        group.insert(self.cursor, key.1);
+        *cursor = self.cursor;
+        Some(flow)
+    }
+
     fn evict(&mut self) {
         // Among groups of one size, the oldest flow goes.
         let rank = |keys: &BTreeMap<u64, K>| (keys.len(), keys.first_key_value().map(|(cursor, _)| !cursor));

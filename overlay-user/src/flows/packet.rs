@@ -10,6 +10,8 @@ use overlay_common::{
 
 /// The UDP and the VXLAN header.
 const TUNNEL_HEADERS: usize = 16;
+/// The header of an ICMP error, which the quoted packet follows.
+const ICMP_HEADER: usize = 8;
 
 /// The kind of a packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +92,19 @@ impl Packet {
         };
         let is_related = is_later || is_error;
         (Self { protocol: Protocol::Ip(number), ips: Some(ips), ports, is_related, vtep: None }, transport)
+    }
+
+    /// The request that a RST or an ICMP error refuses; `None` for another error, such as one about the MTU.
+    pub(crate) fn refused_by(frame: &[u8]) -> Option<Self> {
+        let (reply, transport) = Self::read_outer(frame);
+        let quoted = match (reply.protocol, transport) {
+            (Protocol::Ip(protocol::TCP), _) => return Some(reply.reversed()),
+            // These codes of "destination unreachable" mean a closed port, or a firewall that rejects.
+            (Protocol::Ip(protocol::ICMP), [3, 3 | 9 | 10 | 13, ..]) => EtherType::IPV4,
+            (Protocol::Ip(protocol::ICMPV6), [1, 1 | 4, ..]) => EtherType::IPV6,
+            _ => return None,
+        };
+        Some(Self::read_payload(quoted, transport.get(ICMP_HEADER..)?).0)
     }
 
     /// The packets of the other direction.

@@ -1,7 +1,7 @@
 //! A lab whose containers connect to each other, and the page that shows them.
 
 use std::{
-    net::{IpAddr, TcpStream},
+    net::{TcpListener, TcpStream},
     time::Duration,
 };
 
@@ -85,9 +85,11 @@ pub(crate) fn lab(name: &str, stacks: Stacks) -> Fleet {
     fleet
 }
 
-/// Nobody listens, which makes no difference to a flow.
+/// Tries a connection to a port that is open meanwhile.
 pub(crate) fn connect(fleet: &Fleet, from: &str, to: &str, port: u16) {
-    let to: IpAddr = container(&fleet.lab, to).ips[0];
+    let server = container(&fleet.lab, to);
+    let to = server.ips[0];
+    let _listener = server.netns.enter(|| TcpListener::bind((to, port))).expect("entered").expect("bound");
     let attempt = || TcpStream::connect_timeout(&(to, port).into(), Duration::from_millis(100));
     container(&fleet.lab, from).netns.enter(attempt).expect("entered").ok();
 }

@@ -2,10 +2,11 @@
 
 use std::{
     io::{self, Write as _},
-    net::TcpStream,
+    net::{TcpListener, TcpStream, UdpSocket},
 };
 
 use overlay_lab::{ui, wait_for};
+use overlay_tests::support::container;
 
 use crate::site::{ROUTED, TIMEOUT, fleet, wait_reaches};
 
@@ -38,4 +39,33 @@ fn the_page_needs_its_token_host_and_origin_and_shows_other_nodes() {
         let page = request(&get, &own);
         page.contains("app to db: allowed") && page.matches("<td class=\"good\">").count() == 2
     });
+
+    let db = container(&fleet.lab, "db");
+    let connect = |from: &str, family: usize, port: u16| {
+        let connect = || TcpStream::connect((db.ips[family], port));
+        container(&fleet.lab, from).netns.enter(connect).expect("entered")
+    };
+    let shows = |texts: &[&str]| {
+        wait_for(&format!("the page shows {texts:?}"), TIMEOUT, || {
+            let page = request(&get, &own);
+            texts.iter().all(|text| page.contains(text))
+        });
+    };
+    for (from, family) in [("web", 0), ("app", 1)] {
+        connect(from, family, 81).expect_err("the port is closed");
+        let client = container(&fleet.lab, from);
+        let send = || UdpSocket::bind((client.ips[family], 0))?.send_to(b"", (db.ips[family], 82));
+        client.netns.enter(send).expect("entered").expect("sent");
+    }
+    shows(&[
+        "web to db: refused, 81/tcp, 82/udp",
+        "app to db: refused, 81/tcp, 82/udp",
+        "td class=\"refused",
+    ]);
+    let listener = db.netns.enter(|| TcpListener::bind((db.ips[0], 81))).expect("entered").expect("bound");
+    let _client = connect("web", 0, 81).expect("the port is open");
+    // This resets the established connection, which is no refusal.
+    drop(listener);
+    connect("web", 0, 83).expect_err("the port is closed");
+    shows(&["web to db: allowed", "web to db: refused, 82/udp, 83/tcp"]);
 }

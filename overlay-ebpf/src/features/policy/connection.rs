@@ -57,6 +57,9 @@ stage!(
         if standing == Standing::Allowed {
             return Ok(());
         }
+        if standing == Standing::ErrorReply {
+            return report_error_reply(pkt, cx, ifindex, is_inbound);
+        }
         let standing = if standing == Standing::Unseen { pick_up(pkt, cx, is_inbound)? } else { standing };
         match decide(pkt, cx, ifindex, is_inbound, standing)? {
             Ruling::Allowed | Ruling::Audited => Ok(()),
@@ -64,6 +67,22 @@ stage!(
         }
     }
 );
+
+/// Tells a recording that a connection may have been refused.
+#[inline(always)]
+fn report_error_reply(
+    pkt: &Skb,
+    cx: &mut ContextCell,
+    ifindex: u32,
+    is_inbound: bool,
+) -> Result<(), DropReason> {
+    if maps::port(ifindex)?.flags & Port::RECORD != 0 {
+        let side = u32::from(!is_inbound) * Event::INGRESS;
+        let event = Event::POLICY | Event::KNOWN | Event::REPLY | Event::ERROR_REPLY | side;
+        events::report(pkt, cx, event, 0, ifindex);
+    }
+    Ok(())
+}
 
 #[inline(always)]
 const fn denial(is_ingress: bool) -> DropReason {
@@ -81,7 +100,9 @@ fn decide(
 ) -> Result<Ruling, DropReason> {
     let is_outdated = matches!(standing, Standing::OutdatedEgress | Standing::OutdatedIngress);
     let is_ingress = match standing {
-        Standing::Allowed | Standing::Single | Standing::New | Standing::Unseen => is_inbound,
+        Standing::Allowed | Standing::ErrorReply | Standing::Single | Standing::New | Standing::Unseen => {
+            is_inbound
+        }
         Standing::OutdatedEgress | Standing::UnseenEgress => false,
         Standing::OutdatedIngress | Standing::UnseenIngress | Standing::UnseenEither => true,
     };

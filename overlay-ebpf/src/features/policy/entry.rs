@@ -19,7 +19,7 @@ use crate::{
 pub(super) const FIRST_EPHEMERAL_PORT: u16 = 32768;
 
 stage_enum!(
-    /// How a packet relates to the known connections. Unless it is `Allowed`, `Context::query` is ready for the rules.
+    /// How a packet relates to the known connections. Unless it is allowed, `Context::query` is ready for the rules.
     pub(super) enum Standing {
         /// Its connection is allowed, or it is exempt.
         Allowed,
@@ -39,6 +39,8 @@ stage_enum!(
         UnseenIngress,
         /// Likewise, but the endpoint may be either.
         UnseenEither,
+        /// Its connection is allowed, and it is the first reply: a RST or an ICMP error.
+        ErrorReply,
     }
 );
 
@@ -108,9 +110,13 @@ impl Tracking {
                     query.service = self.service(is_ingress);
                     return Ok(if is_ingress { Standing::OutdatedIngress } else { Standing::OutdatedEgress });
                 }
+                let is_error_reply = this.entry.progress.state == Progress::NEW
+                    && is_reply
+                    && (flags & tcp::RST != 0 || self.headers.is_error())
+                    && !this.entry.has(Connection::PICKED_UP);
                 self.advance_verdict(stored, is_reply)?;
                 self.record_fragment(true);
-                return Ok(Standing::Allowed);
+                return Ok(if is_error_reply { Standing::ErrorReply } else { Standing::Allowed });
             }
         }
         if self.headers.is_error() {

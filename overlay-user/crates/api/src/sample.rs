@@ -26,6 +26,7 @@ pub fn flow(from: &str, to: &str, port: u16) -> Flow {
         policy: None,
         rule: None,
         from_own_node: false,
+        refused: false,
         count: 1,
         first_seen: 0,
         last_seen: 0,

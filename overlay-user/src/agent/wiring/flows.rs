@@ -18,9 +18,7 @@ impl Agent {
     pub(in crate::agent) fn add_events(&mut self, events: &[PacketEvent]) -> Duration {
         let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let (start, table) = (cpu_time(), self.reconciler.datapath.connections());
-        if let Some(table) = &table {
-            self.flows.add(events, &self.state, self.reconciler.installed(), table);
-        }
+        self.flows.add(events, &self.state, self.reconciler.installed(), table.as_ref());
         cpu_time().saturating_sub(start)
     }
 

@@ -69,7 +69,8 @@ fn details(flow: &Flow) -> String {
     });
     let service = flow.service.as_ref().map(|service| format!("through service {service}"));
     let vtep = flow.vtep.map(|vtep| format!("from VTEP {vtep}"));
-    [flow.reason.clone(), policy, service, vtep].into_iter().flatten().collect::<Vec<_>>().join(", ")
+    let refused = flow.refused.then(|| "refused by the destination".to_owned());
+    [flow.reason.clone(), refused, policy, service, vtep].into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -41,10 +41,40 @@ impl Vertex {
     }
 }
 
-/// The flows from a client to a server that have the same verdict. Denials sort last, and so are drawn on top.
+/// What became of a flow. A refusal is no `FlowVerdict`, because the nodes have allowed that flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Outcome {
+    Allowed,
+    Refused,
+    Audited,
+    Dropped,
+}
+
+impl Outcome {
+    pub(super) const fn of(flow: &Flow) -> Self {
+        match flow.verdict {
+            FlowVerdict::Allowed if flow.refused => Self::Refused,
+            FlowVerdict::Allowed => Self::Allowed,
+            FlowVerdict::Audited => Self::Audited,
+            FlowVerdict::Dropped => Self::Dropped,
+        }
+    }
+
+    /// Its word, and its class in the style sheet.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Allowed => "allowed",
+            Self::Refused => "refused",
+            Self::Audited => "audited",
+            Self::Dropped => "dropped",
+        }
+    }
+}
+
+/// The flows from a client to a server that have the same outcome. Denials sort last, and so are drawn on top.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Edge {
-    pub(super) verdict: FlowVerdict,
+    pub(super) outcome: Outcome,
     pub(super) client: Vertex,
     pub(super) server: Vertex,
 }
@@ -57,8 +87,8 @@ pub(super) type Edges = BTreeMap<Edge, Ports>;
 /// drops, so a denial stands until a later connection is allowed.
 pub(super) fn latest<'f>(flows: impl Iterator<Item = &'f Flow>) -> Vec<&'f Flow> {
     let rank = |flow: &Flow| {
-        let skew = if flow.verdict == FlowVerdict::Allowed { 0 } else { SKEW_SECONDS };
-        (flow.last_seen.saturating_add(skew), flow.verdict, flow.service.is_some())
+        let skew = if Outcome::of(flow) == Outcome::Allowed { 0 } else { SKEW_SECONDS };
+        (flow.last_seen.saturating_add(skew), Outcome::of(flow), flow.service.is_some())
     };
     let mut latest = BTreeMap::new();
     for flow in flows {
@@ -81,7 +111,7 @@ pub(super) fn edges(flows: &[&Flow]) -> Edges {
         if client.name == UNNAMED && server.name == UNNAMED {
             continue;
         }
-        let ports = edges.entry(Edge { verdict: flow.verdict, client, server }).or_default();
+        let ports = edges.entry(Edge { outcome: Outcome::of(flow), client, server }).or_default();
         ports.insert((flow.destination.port, flow.protocol.clone()));
     }
     edges

@@ -5,10 +5,8 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use overlay_api::types::FlowVerdict;
-
 use super::{
-    graph::{self, Edge, Edges, Ports, Vertex},
+    graph::{self, Edge, Edges, Outcome, Ports, Vertex},
     layers,
     routes::{Channel, Corridor, PITCH, Routes},
     text::{self, LINE_HEIGHT},
@@ -69,11 +67,11 @@ pub(super) struct Service<'g> {
     arrows: Vec<usize>,
 }
 
-/// The common end of the edges to a server that have the same verdict and ports.
+/// The common end of the edges to a server that have the same outcome and ports.
 #[derive(Debug)]
 pub(super) struct Arrow {
     pub(super) server: usize,
-    pub(super) verdict: FlowVerdict,
+    pub(super) outcome: Outcome,
     pub(super) label: String,
     pub(super) links: Vec<usize>,
     pub(super) y: i32,
@@ -148,10 +146,10 @@ impl<'g> Layout<'g> {
         let indexes: BTreeMap<_, _> = self.services.iter().map(|service| service.vertex).zip(0..).collect();
         let mut known = BTreeMap::new();
         for (edge, ports) in edges {
-            let (server, verdict, label) = (indexes[&edge.server], edge.verdict, text::ports_label(ports));
-            let arrow = *known.entry((server, verdict, label.clone())).or_insert(self.arrows.len());
+            let (server, outcome, label) = (indexes[&edge.server], edge.outcome, text::ports_label(ports));
+            let arrow = *known.entry((server, outcome, label.clone())).or_insert(self.arrows.len());
             if arrow == self.arrows.len() {
-                self.arrows.push(Arrow { server, verdict, label, links: Vec::new(), y: 0 });
+                self.arrows.push(Arrow { server, outcome, label, links: Vec::new(), y: 0 });
                 self.services[server].arrows.push(arrow);
             }
             self.arrows[arrow].links.push(self.links.len());

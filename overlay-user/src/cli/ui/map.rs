@@ -91,7 +91,7 @@ fn service(service: &Service<'_>, selection: &Selection, is_dimmed: bool) -> Mar
 }
 
 fn edge(link: &Link<'_>, shape: &Shape, emphasis: &str) -> Markup {
-    let Edge { verdict, client, server } = link.edge;
+    let Edge { outcome, client, server } = link.edge;
     let path = match shape {
         Shape::Curve([(x0, y0), (x1, _), (x2, _), (x3, y3)]) => {
             let middle = x1.midpoint(*x2);
@@ -100,9 +100,9 @@ fn edge(link: &Link<'_>, shape: &Shape, emphasis: &str) -> Markup {
         Shape::Orthogonal(points) => rounded(points),
     };
     html! {
-        a.edge.(verdict.name()).(emphasis) href=(Selection::of_edge(link.edge).href()) {
+        a.edge.(outcome.name()).(emphasis) href=(Selection::of_edge(link.edge).href()) {
             title {
-                (client.name) " to " (server.name) ": " (verdict.name())
+                (client.name) " to " (server.name) ": " (outcome.name())
                 @for port in link.ports.iter().take(MAX_TITLE_PORTS) { ", " (text::port_name(port)) }
                 @if link.ports.len() > MAX_TITLE_PORTS { " and " (link.ports.len() - MAX_TITLE_PORTS) " more" }
             }
@@ -120,7 +120,7 @@ fn arrow(layout: &Layout<'_>, arrow: &Arrow, emphasis: &str) -> Markup {
         _ => Selection::of_service(server.vertex),
     };
     html! {
-        a.arrow.(arrow.verdict.name()).(emphasis) href=(selection.href()) tabindex="-1" {
+        a.arrow.(arrow.outcome.name()).(emphasis) href=(selection.href()) tabindex="-1" {
             path d={ "M" (server.rect.x) " " (arrow.y) "l-8 -4v8z" } {}
             text x=(server.rect.x - LABEL_OFFSET) y=(arrow.y - 4) { (arrow.label) }
         }

@@ -5,7 +5,7 @@ use overlay_api::types::{Flow, FlowVerdict, NodeInfo, NodeState};
 use serde::Deserialize;
 
 use super::{
-    graph::{self, Vertex},
+    graph::{self, Outcome, Vertex},
     map, policies,
     poll::{Snapshot, WINDOW},
     selection::Selection,
@@ -98,11 +98,12 @@ fn flow_table(flows: &[&Flow]) -> Markup {
         table.flows {
             tr { @for title in ["UTC", "Node", "From", "To", "Port", "Count", "Verdict", "Details"] { th { (title) } } }
             @for flow in flows.iter().take(MAX_FLOW_ROWS) {
-                @let [time, node, _, from, to, port, count, verdict, details] = cells(flow);
+                @let [time, node, _, from, to, port, count, _, details] = cells(flow);
+                @let outcome = Outcome::of(flow).name();
                 tr {
                     td { (time.rsplit('T').next().unwrap_or_default().trim_end_matches('Z')) }
                     @for cell in [node, from, to, port, count] { td { (cell) } }
-                    td.(verdict) { (verdict) }
+                    td.(outcome) { (outcome) }
                     td { (details) }
                 }
             }

@@ -91,6 +91,9 @@ pub struct Flow {
     pub rule: Option<String>,
     /// Whether the client is a process of the server's own node, which no policy can deny.
     pub from_own_node: bool,
+    /// Whether it is allowed, and the destination refused its last connection with a RST or an ICMP error.
+    #[serde(default)]
+    pub refused: bool,
     /// The number of dropped packets, or else of connections, without lost events.
     pub count: u64,
     /// When it was first seen, in seconds since the Unix epoch.
