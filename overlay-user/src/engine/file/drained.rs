@@ -104,3 +104,66 @@ impl Backends {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use overlay_model::cluster::Cluster;
+
+    use super::*;
+
+    const CLUSTER: &str = r#"
+[[node]]
+name = "h1"
+vtep = "192.0.2.1"
+
+[[network]]
+name = "blue"
+vni = 42
+subnets = ["10.1.0.0/24"]
+
+[[policy]]
+name = "closed"
+network = "blue"
+for = "service:db"
+allow_from = "none"
+
+[[service]]
+network = "blue"
+name = "db"
+vip = "10.1.0.100"
+"#;
+
+    /// For each of three endpoints, whether it is a backend and whether the service's policy restricts it.
+    fn apply(backends: &mut Backends, selection: &str) -> Vec<[bool; 2]> {
+        let endpoints = [1, 2, 3].map(|n| {
+            let own = format!("ips = [\"10.1.0.{n}\"]\nname = \"db{n}\"\nlabels = [\"set{n}\"]");
+            format!("\n[[endpoint]]\nnetwork = \"blue\"\nnode = \"h1\"\n{own}\n")
+        });
+        let text = format!("{CLUSTER}{selection}{}", endpoints.concat());
+        let mut event = Event::Cluster(Cluster::parse(&text).expect(selection));
+        backends.record(&mut event);
+        let Event::Cluster(cluster) = &event else { panic!("the event has changed its kind") };
+        let (id, service) = cluster.services.iter().next().expect("a service");
+        let row = |entry: (&EndpointId, &Endpoint)| {
+            let is_backend = cluster.backends(id, service).contains(&entry);
+            [is_backend, cluster.policies["closed"].subjects.restricts(cluster, entry.1)]
+        };
+        cluster.endpoints.iter().map(row).collect()
+    }
+
+    #[test]
+    fn a_removed_backend_keeps_its_restrictions_however_it_was_selected() {
+        for selection in [
+            r#"endpoints = ["10.1.0.N"]"#,
+            r#"endpoints = ["dbN"]"#,
+            r#"label = "setN""#,
+            r#"select = ["endpoint:dbN"]"#,
+            r#"select = ["label:setN"]"#,
+        ] {
+            let mut backends = Backends::default();
+            let [before, after] = ["1", "2"].map(|n| apply(&mut backends, &selection.replace('N', n)));
+            assert_eq!(before, [[true, true], [false, false], [false, false]], "{selection}");
+            assert_eq!(after, [[false, true], [true, true], [false, false]], "{selection}");
+        }
+    }
+}

@@ -229,24 +229,17 @@ impl Cluster {
     /// The endpoints that are backends of a service, sorted by ID.
     pub fn backends(&self, id: &ServiceId, service: &Service) -> Vec<(&EndpointId, &Endpoint)> {
         let network = id.network();
-        let mut backends = Vec::new();
-        for ip in &service.endpoints {
-            let is_listed = |endpoint| service.identities.get(ip).is_none_or(|known| known.matches(endpoint));
-            backends.extend(self.endpoint_at(network, *ip).filter(|(_, endpoint)| is_listed(endpoint)));
-        }
-        if let Some(label) = &service.label {
-            backends
-                .extend(self.endpoints_of(network).filter(|(_, endpoint)| endpoint.labels.contains(label)));
-        }
-        for selector in &service.selectors {
-            let is_ready =
-                |endpoint: &Endpoint| endpoint.identity.as_ref().is_none_or(|identity| !identity.unready);
-            backends.extend(
-                self.endpoints_of(network)
-                    .filter(|(_, endpoint)| selector.describes(endpoint) && is_ready(endpoint)),
-            );
-        }
-        backends.retain(|(_, endpoint)| endpoint.labels.iter().all(|label| label != UNHEALTHY_LABEL));
+        let serves = |(_, endpoint): &(&EndpointId, &Endpoint)| {
+            let is_ready = endpoint.identity.as_ref().is_none_or(|identity| !identity.unready);
+            service.includes(endpoint, is_ready)
+                && endpoint.labels.iter().all(|label| label != UNHEALTHY_LABEL)
+        };
+        // A list of addresses needs no walk through the network.
+        let mut backends: Vec<_> = if service.label.is_none() && service.selectors.is_empty() {
+            service.endpoints.iter().filter_map(|ip| self.endpoint_at(network, *ip)).filter(serves).collect()
+        } else {
+            self.endpoints_of(network).filter(serves).collect()
+        };
         backends.sort_unstable_by_key(|(id, _)| *id);
         backends.dedup_by_key(|(id, _)| *id);
         backends

@@ -216,8 +216,13 @@ impl Service {
         name.is_some_and(|name| self.identities.values().any(|known| known.is_named(name)))
     }
 
-    /// Whether an endpoint of its network is one of its backends.
+    /// Whether an endpoint of its network is one of its backends, ready or not.
     pub fn selects(&self, endpoint: &Endpoint) -> bool {
+        self.includes(endpoint, true)
+    }
+
+    /// The only test of who is a backend. Selectors match no endpoint that is not ready.
+    pub(crate) fn includes(&self, endpoint: &Endpoint, is_ready: bool) -> bool {
         // A new field stops the build here, because it may be another way to select.
         let Self { endpoints, identities, label, selectors, vips: _, ports: _, managed: _, frontends: _ } =
             self;
@@ -225,7 +230,7 @@ impl Service {
             |ip| endpoints.contains(ip) && identities.get(ip).is_none_or(|known| known.matches(endpoint));
         endpoint.ips.iter().any(is_listed)
             || label.as_ref().is_some_and(|label| endpoint.labels.contains(label))
-            || selectors.iter().any(|selector| selector.describes(endpoint))
+            || is_ready && selectors.iter().any(|selector| selector.describes(endpoint))
     }
 
     /// Whether its policies restrict an endpoint of its network: a backend, also after a restart with another address.
