@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use overlay_lab::{Netns, Process, run, until};
+use overlay_lab::{Lab, Netns, Process, run, until};
 
 /// The name that `Upstream` has an address for, and that address.
 pub const OUTSIDE: (&str, &str) = ("www.example.test", "192.0.2.80");
@@ -20,6 +20,8 @@ pub const LARGE: (&str, usize) = ("large.example.test", 200);
 pub struct Upstream {
     _process: Process,
     log: PathBuf,
+    /// Its own namespace, if it has one.
+    _machine: Option<Netns>,
 }
 
 impl Upstream {
@@ -33,7 +35,20 @@ impl Upstream {
         until("dnsmasq responds", Duration::from_secs(20), || {
             dig(netns.command("dig"), &format!("@{at} {}", OUTSIDE.0))
         })?;
-        Ok(Self { _process: process, log })
+        Ok(Self { _process: process, log, _machine: None })
+    }
+
+    /// Serves on the underlay, as the second resolver of a lab whose agents have not started. Nothing listens at
+    /// the first, 127.0.0.1.
+    pub fn for_hosts(lab: &Lab) -> Result<Self> {
+        let (resolver, dir) = (IpAddr::from([10, 88, 0, 53]), &lab.hosts[0].dir);
+        fs::write(dir.join("resolv.conf"), format!("nameserver 127.0.0.1\r\nnameserver {resolver}\r\n"))?;
+        for host in &lab.hosts {
+            host.append_config(&format!("[dns]\nresolv_conf = \"{}/resolv.conf\"", dir.display()))?;
+        }
+        let machine = lab.add_machine("dns", &[resolver])?;
+        let started = Self::start(&machine, resolver, dir)?;
+        Ok(Self { _machine: Some(machine), ..started })
     }
 
     /// Whether any query had this text in its name.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use overlay_lab::{Host, Lab, Netns};
 
 /// A router with the LAN 192.168.0.0/24, the same at every site.
-pub struct Site {
+pub struct NatRouter {
     pub router: Netns,
 }
 
@@ -19,7 +19,7 @@ pub fn private(number: u8) -> IpAddr {
     [192, 168, 0, number].into()
 }
 
-impl Site {
+impl NatRouter {
     /// Creates a router with this address. It masquerades its hosts with other source ports, and forgets a UDP mapping
     /// after 30 s.
     pub fn new(lab: &Lab, name: &str, address: IpAddr) -> Self {

@@ -30,8 +30,6 @@ pub const RED_VNI: u32 = 43;
 pub const SUBNETS: [&str; 2] = ["10.1.0.0/24", "fd00:1::/64"];
 /// The line that gives either network gateways.
 pub const GATEWAYS: &str = "gateways = [\"10.1.0.254\", \"fd00:1::fe\"]\n";
-/// How long to watch for frames in flight, and for frames that must not arrive.
-const CAPTURE_LAG: Duration = Duration::from_millis(300);
 
 /// The addresses of endpoint `number`.
 pub fn addresses(number: u8) -> [IpAddr; 2] {
@@ -126,11 +124,6 @@ pub fn flush_path_mtus(netns: &Netns) {
 pub fn detach(pin: &Path) {
     run(Command::new("bpftool").args(["link", "detach", "pinned"]).arg(pin)).expect("detached");
     fs::remove_file(pin).unwrap_or_else(|error| panic!("{}: {error}", pin.display()));
-}
-
-/// Keeps a capture open for frames in flight. Stopping the capture then waits until tcpdump has written them.
-pub fn wait_for_capture() {
-    thread::sleep(CAPTURE_LAG);
 }
 
 /// The devices of a namespace, by name.

@@ -202,6 +202,11 @@ impl Host {
         Ok(run(self.overlay().args(["key", "show"]))?.trim().to_owned())
     }
 
+    /// Runs `overlay` with arguments separated by spaces, and returns its standard output.
+    pub fn cli(&self, line: &str) -> Result<String> {
+        run(self.overlay().args(line.split(' ')))
+    }
+
     /// Runs `overlay ARGS -o json` and parses the output. If the command fails, the error contains its message.
     pub fn query(&self, args: &[&str]) -> Result<Value> {
         let text = run(self.overlay().args(args).args(["-o", "json"]))?;

@@ -25,6 +25,7 @@ mod lab;
 mod leftovers;
 mod load;
 mod machine;
+mod marker;
 mod netns;
 mod nics;
 pub mod oci;

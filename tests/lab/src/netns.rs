@@ -118,9 +118,10 @@ impl Netns {
             .is_ok_and(|status| status.success())
     }
 
-    /// Sends raw Ethernet frames from `ifname`, in order.
+    /// Sends raw Ethernet frames from `ifname`, in order, and waits until they have arrived or were dropped.
     pub fn inject(&self, ifname: &str, frames: &[Vec<u8>]) -> Result<()> {
-        frames.iter().try_for_each(|frame| crate::capture::send_frame(self, ifname, frame))
+        frames.iter().try_for_each(|frame| crate::capture::send_frame(self, ifname, frame))?;
+        self.await_marker()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use overlay_lab::{Host, run, wait_for};
+use overlay_lab::{Host, wait_for};
 use overlay_tests::{
     fleet::{Fleet, v4},
     support::{container, fetch, serve_source},
@@ -65,7 +65,7 @@ fn label(fleet: &Fleet, number: u8, labels: &str) {
 
 #[track_caller]
 fn assert_prints(host: &Host, line: &str, text: &str) {
-    let printed = run(host.overlay().args(line.split(' '))).expect(line);
+    let printed = host.cli(line).expect(line);
     assert!(printed.contains(text), "`{line}` lacks {text}: {printed}");
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use overlay_lab::{Host, run, wait_for};
+use overlay_lab::{Host, wait_for};
 use overlay_tests::{
     fleet::{BLUE, Fleet, v4, v6},
     support::container,
@@ -24,7 +24,7 @@ pub(crate) fn ok(host: &Host, line: &str) -> Value {
 /// Asserts that `overlay LINE` fails with a message that contains `reason`.
 #[track_caller]
 pub(crate) fn assert_refused(host: &Host, line: &str, reason: &str) {
-    let message = format!("{:#}", run(host.overlay().args(line.split(' '))).expect_err(line));
+    let message = format!("{:#}", host.cli(line).expect_err(line));
     assert!(message.contains(reason), "{line}: {message}");
 }
 

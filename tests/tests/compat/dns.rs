@@ -19,7 +19,7 @@ fn containers_of_an_earlier_release_have_names() -> Result<()> {
     fleet.lab.hosts[0].start_agent()?;
     run(fleet.lab.hosts[0].overlay().args(["network", "create", "red", "--subnet", "10.2.0.0/24", "--dns"]))?;
     fleet.lab.hosts[1].start_agent()?;
-    let overlay = |host: usize, line: &str| run(fleet.lab.hosts[host].overlay().args(line.split(' ')));
+    let overlay = |host: usize, line: &str| fleet.lab.hosts[host].cli(line);
     until("the earlier release knows the network", TIMEOUT, || overlay(1, "network show red"))?;
     let attach = |host: usize, name: &str, ip: &str| -> Result<Netns> {
         let netns = Netns::new(&format!("ovt-cdns-{name}"))?;

@@ -20,7 +20,7 @@ fn an_earlier_release_protects_containers_and_loses_no_setting() -> Result<()> {
     hosts[0].start_agent()?;
     run(hosts[0].overlay().args(CREATE.split(' ')))?;
     hosts[1].start_agent()?;
-    let overlay = |host: usize, line: &str| run(hosts[host].overlay().args(line.split(' ')));
+    let overlay = |host: usize, line: &str| hosts[host].cli(line);
     until("the earlier release knows the network", TIMEOUT, || overlay(1, "network show red"))?;
     let attach = |host: usize, name: &str, last: u8| -> Result<Netns> {
         let netns = Netns::new(&format!("ovt-cmixed-{name}"))?;

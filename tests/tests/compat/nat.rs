@@ -5,7 +5,7 @@ use std::time::Duration;
 use overlay_lab::{Release, wait_for};
 use overlay_tests::{
     fleet::Fleet,
-    sites::{Site, private, public},
+    sites::{NatRouter, private, public},
     support::wait_healthy,
 };
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 fn an_earlier_release_keeps_the_private_path() {
     let Some(previous) = Release::D8f34259.binary(NAME) else { return };
     let mut fleet = Fleet::unstarted("cnat", 2);
-    let site = Site::new(&fleet.lab, "r1", public(51));
+    let site = NatRouter::new(&fleet.lab, "r1", public(51));
     site.add_translated(&mut fleet.lab, 0, private(4), public(101));
     fleet.lab.hosts[0].set_node("public_address", &public(101).to_string()).expect("set");
     site.add(&mut fleet.lab, 1, private(5));

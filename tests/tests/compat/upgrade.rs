@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_lab::{Host, Load, Receive as _, Release, direct, figure, run, wait_for};
+use overlay_lab::{Host, Load, Receive as _, Release, direct, figure, wait_for};
 use overlay_tests::{
     connections::{Client, End, Listeners, assert_alive},
     fleet::{BLUE, Fleet, v4, v6},
@@ -27,7 +27,7 @@ const VIP: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 1, 250, 1), 80);
 const UDP_PORT: u16 = 9;
 
 fn overlay(host: &Host, line: &str) -> String {
-    run(host.overlay().args(line.split(' '))).expect(line)
+    host.cli(line).expect(line)
 }
 
 fn wait_on_all(fleet: &Fleet, kind: &str, name: &str) {

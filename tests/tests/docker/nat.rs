@@ -3,8 +3,7 @@
 use std::net::Ipv4Addr;
 
 use anyhow::{Result, ensure};
-use overlay_lab::Netns;
-use overlay_tests::sites::{Site, private};
+use overlay_tests::sites::{NatRouter, private};
 
 use crate::{
     cli::{is_ours, rows},
@@ -19,10 +18,8 @@ fn nodes_use_their_advertised_addresses() -> Result<()> {
     let lab = lab("nat", 2, false)?;
     let mut sites = Vec::new();
     for (number, engine) in (1..).zip(&lab.engines) {
-        let router = Netns::new(&format!("ovd-nat-r{number}"))?;
-        let address = Ipv4Addr::new(10, 77, 0, 50 + number);
-        lab.underlay.attach(&router, "eth0", address.into(), 24, &format!("r{number}"))?;
-        let site = Site::behind(router);
+        let router = lab.add_machine(&format!("r{number}"), Ipv4Addr::new(10, 77, 0, 50 + number))?;
+        let site = NatRouter::behind(router);
         site.connect(&engine.netns, &engine.name, private(4));
         site.translate(private(4), engine.address.into());
         sites.push(site);

@@ -4,14 +4,15 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, Container, WEB},
+    docker::{CONVERGE_TIMEOUT, Container, DockerLab, WEB},
     until,
 };
 
 use crate::{
     cli::{binary, is_ours, overlay, rows, text},
     egress::{allow, client_address},
-    site::Site,
+    external::{external_client, with_client},
+    scenario::swarm,
 };
 
 const EDGE: &str = r#"
@@ -46,7 +47,7 @@ networks:
   own: { driver: "ours:test", driver_opts: { vni: "VNI" } }
 "#;
 
-type Check = fn(&Site) -> Result<()>;
+type Check = fn(&DockerLab) -> Result<()>;
 
 const CHECKS: [(&str, Check); 6] = [
     ("Docker's names", names),
@@ -62,17 +63,17 @@ fn stacks_are_operated_as_with_dockers_driver() -> Result<()> {
     if !is_ours("operation::stacks_are_operated_as_with_dockers_driver") {
         return Ok(());
     }
-    let site = Site::without_answer("operation")?;
-    let manager = site.lab.manager()?;
-    site.lab.engines.iter().try_for_each(allow)?;
+    let lab = with_client(swarm("operation")?)?;
+    let manager = lab.manager()?;
+    lab.engines.iter().try_for_each(allow)?;
     manager.stack_deploy("edge", EDGE)?;
-    let proxy = task(&site, "edge_proxy", 1)?;
+    let proxy = task(&lab, "edge_proxy", 1)?;
     manager.stack_deploy("blog", &blog())?;
     manager.stack_deploy("shop", &APP.replace("VNI", "71").replace("GRACE", "60s"))?;
     for to in ["shop_app", "blog_app"] {
-        until(&format!("{to} responds"), 2 * CONVERGE_TIMEOUT, || page(&site, &proxy, to))?;
+        until(&format!("{to} responds"), 2 * CONVERGE_TIMEOUT, || page(&lab, &proxy, to))?;
     }
-    let failed = CHECKS.iter().filter_map(|(name, check)| Some(format!("{name}: {:#}", check(&site).err()?)));
+    let failed = CHECKS.iter().filter_map(|(name, check)| Some(format!("{name}: {:#}", check(&lab).err()?)));
     let failed: Vec<_> = failed.collect();
     ensure!(failed.is_empty(), "{}", failed.join("\n"));
     Ok(())
@@ -82,28 +83,28 @@ fn blog() -> String {
     APP.replace("VNI", "70").replace("GRACE", "10s")
 }
 
-pub(crate) fn task(site: &Site, service: &str, count: usize) -> Result<Container> {
-    site.lab.wait_tasks(service, count)?.pop().context("there is no task")
+pub(crate) fn task(lab: &DockerLab, service: &str, count: usize) -> Result<Container> {
+    lab.wait_tasks(service, count)?.pop().context("there is no task")
 }
 
 /// The host name of the task that responds.
-pub(crate) fn page(site: &Site, from: &Container, to: &str) -> Result<String> {
-    site.lab.engine(from.host)?.exec(&from.id, &["timeout", "2", "wget", "-qO-", &format!("http://{to}/")])
+pub(crate) fn page(lab: &DockerLab, from: &Container, to: &str) -> Result<String> {
+    lab.engine(from.host)?.exec(&from.id, &["timeout", "2", "wget", "-qO-", &format!("http://{to}/")])
 }
 
 /// The name of a global service's task exceeds the 63 characters that the agent keeps.
-fn long_names(site: &Site) -> Result<()> {
+fn long_names(lab: &DockerLab) -> Result<()> {
     let (options, name) = (["--mode", "global", "--constraint", "node.hostname==h1"], "a-long-service");
-    site.lab.service_create(name, "edge_net", &options, &[WEB])?;
-    let long = task(site, name, 1)?;
+    lab.service_create(name, "edge_net", &options, &[WEB])?;
+    let long = task(lab, name, 1)?;
     for name in [&long.id[..12], &long.name, long.name.rsplit('.').next().unwrap_or_default()] {
-        until(name, CONVERGE_TIMEOUT, || overlay(site.lab.manager()?, &["endpoint", "show", name]))?;
+        until(name, CONVERGE_TIMEOUT, || overlay(lab.manager()?, &["endpoint", "show", name]))?;
     }
     Ok(())
 }
 
-fn names(site: &Site) -> Result<()> {
-    let (manager, job) = (site.lab.manager()?, task(site, "shop_job", 1)?);
+fn names(lab: &DockerLab) -> Result<()> {
+    let (manager, job) = (lab.manager()?, task(lab, "shop_job", 1)?);
     for (from, to) in [("shop_job", "app"), (&job.id[..12], "tasks.app"), (&job.id[..12], "tasks.shop_app")] {
         let explained = overlay(manager, &["explain", from, to, "80"])?;
         ensure!(text(&explained, "to").starts_with("shop_app"), "{explained}");
@@ -112,7 +113,7 @@ fn names(site: &Site) -> Result<()> {
         let shown = rows(manager, &[object, "show", name])?;
         ensure!(shown.len() == 2, "{shown:?}");
     }
-    site.lab.service_update("shop_job", &["--label-add", "overlay.allow-from=app"])?;
+    lab.service_update("shop_job", &["--label-add", "overlay.allow-from=app"])?;
     until("it has a policy in both networks", CONVERGE_TIMEOUT, || {
         rows(manager, &["policy", "show", "shop_job"])
     })?;
@@ -122,22 +123,22 @@ fn names(site: &Site) -> Result<()> {
     Ok(())
 }
 
-fn suggestion(site: &Site) -> Result<()> {
-    let manager = site.lab.manager()?;
+fn suggestion(lab: &DockerLab) -> Result<()> {
+    let manager = lab.manager()?;
     overlay(manager, &["flows", "--cluster", "--record", "1h"])?;
     until("visitors are outside", CONVERGE_TIMEOUT, || {
-        client_address(&site.client, manager.address, 8080)?;
+        client_address(external_client(lab), manager.address, 8080)?;
         let suggested = manager.run(&[&binary()?, "policy", "suggest", "--for", "edge_proxy"])?;
         ensure!(suggested.contains("outside 80"), "{suggested}");
         Ok(())
     })
 }
 
-fn unhealthy_replica(site: &Site) -> Result<()> {
-    let proxy = &task(site, "edge_proxy", 1)?;
-    let responders = || (0..12).map(|_| page(site, proxy, "shop_app")).collect::<Result<BTreeSet<_>>>();
-    let sick = task(site, "shop_app", 2)?;
-    let engine = site.lab.engine(sick.host)?;
+fn unhealthy_replica(lab: &DockerLab) -> Result<()> {
+    let proxy = &task(lab, "edge_proxy", 1)?;
+    let responders = || (0..12).map(|_| page(lab, proxy, "shop_app")).collect::<Result<BTreeSet<_>>>();
+    let sick = task(lab, "shop_app", 2)?;
+    let engine = lab.engine(sick.host)?;
     until("control: it gets connections", CONVERGE_TIMEOUT, || {
         responders()?.take(&sick.hostname).context("it does not")
     })?;
@@ -148,33 +149,33 @@ fn unhealthy_replica(site: &Site) -> Result<()> {
         Ok(())
     })?;
     let address = sick.ip("edge_net", false)?.to_string();
-    page(site, proxy, &address).map(drop).context("control: it still runs")
+    page(lab, proxy, &address).map(drop).context("control: it still runs")
 }
 
 /// An address that no container has, in the subnet that Docker has picked for a network.
-pub(crate) fn unused_address(site: &Site, network: &str) -> Result<Ipv4Addr> {
+pub(crate) fn unused_address(lab: &DockerLab, network: &str) -> Result<Ipv4Addr> {
     let inspect = ["network", "inspect", "--format", "{{(index .IPAM.Config 0).Subnet}}", network];
-    Ok(site.lab.manager()?.docker(&inspect)?.replace(".0/24", ".200").parse()?)
+    Ok(lab.manager()?.docker(&inspect)?.replace(".0/24", ".200").parse()?)
 }
 
 /// The hosts may use that subnet behind their router.
-fn hosts_keep_their_routes(site: &Site) -> Result<()> {
-    let server = unused_address(site, "edge_net")?.to_string();
-    for engine in &site.lab.engines {
+fn hosts_keep_their_routes(lab: &DockerLab) -> Result<()> {
+    let server = unused_address(lab, "edge_net")?.to_string();
+    for engine in &lab.engines {
         let route = engine.run(&["ip", "route", "get", &server])?;
         ensure!(route.contains("dev eth0"), "{}: {route}", engine.name);
     }
     Ok(())
 }
 
-fn redeploy(site: &Site) -> Result<()> {
-    let (manager, proxy) = (site.lab.manager()?, task(site, "edge_proxy", 1)?);
-    let old = site.lab.tasks("blog_app")?;
+fn redeploy(lab: &DockerLab) -> Result<()> {
+    let (manager, proxy) = (lab.manager()?, task(lab, "edge_proxy", 1)?);
+    let old = lab.tasks("blog_app")?;
     manager.docker(&["stack", "rm", "blog"])?;
     // Docker refuses this until it has removed the stack's network.
     until("the stack is deployed again", CONVERGE_TIMEOUT, || manager.stack_deploy("blog", &blog()))?;
     until("a new task responds", 2 * CONVERGE_TIMEOUT, || {
-        let responder = page(site, &proxy, "blog_app")?;
+        let responder = page(lab, &proxy, "blog_app")?;
         ensure!(old.iter().all(|task| task.hostname != responder), "an old one does");
         Ok(())
     })

@@ -16,16 +16,16 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_lab::{
     Netns, Receive as _,
-    docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, Engine, resolve},
+    docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, DockerLab, Engine, resolve},
     inside, until,
 };
 
 use crate::{
     cli::{is_ours, wait_reported},
     egress::client_address,
+    external::{answering_swarm, external_client, wait_published, wait_refused},
     operation::unused_address,
     outside::{self, SERVER},
-    site::Site,
 };
 
 const STACK: &str = r#"
@@ -61,30 +61,30 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
     if !is_ours("publish::the_ports_of_a_stack_keep_the_clients_address") {
         return Ok(());
     }
-    let site = Site::up("publish")?;
-    let manager = site.lab.manager()?;
-    outside::serve(&site.lab.underlay.netns)?;
+    let lab = answering_swarm("publish")?;
+    let manager = lab.manager()?;
+    outside::serve(&lab.underlay.netns)?;
     manager.stack_deploy("shop", STACK)?;
-    let task = |service| site.lab.wait_tasks(service, 1)?.pop().context("there is no task");
+    let task = |service| lab.wait_tasks(service, 1)?.pop().context("there is no task");
     let (web, near, far) = (task("shop_web")?, task("shop_near")?, task("shop_far")?);
-    every_kind_of_port(&site).context("ports")?;
-    every_kind_of_client(&site, [&near, &far]).context("clients")?;
-    firewall(&site, &near).context("firewall")?;
+    every_kind_of_port(&lab).context("ports")?;
+    every_kind_of_client(&lab, [&near, &far]).context("clients")?;
+    firewall(&lab, &near).context("firewall")?;
     for network in ["shop_front", "shop_builtin", "ingress"] {
-        client_in_the_subnet(&site, network)
+        client_in_the_subnet(&lab, network)
             .with_context(|| format!("a client in the subnet of {network}"))?;
     }
-    for engine in &site.lab.engines {
+    for engine in &lab.engines {
         wait_reported(engine, "problems", &[])?;
         wait_reported(engine, "notes", &[])?;
     }
-    ingress_rules(&site, &web, &far).context("ingress rules")?;
-    manager.docker(&["plugin", "disable", "--force", &site.lab.driver])?;
-    site.reached(8080).context("without the plugin")?;
-    manager.docker(&["plugin", "enable", &site.lab.driver])?;
-    site.lab.service_update("shop_web", &["--publish-add", "8090:80", "--publish-rm", "80/udp"])?;
-    site.reached(8090)?;
-    ensure!(datagram(&site, manager).is_err(), "a removed port responds");
+    ingress_rules(&lab, &web, &far).context("ingress rules")?;
+    manager.docker(&["plugin", "disable", "--force", &lab.driver])?;
+    wait_published(&lab, 8080).context("without the plugin")?;
+    manager.docker(&["plugin", "enable", &lab.driver])?;
+    lab.service_update("shop_web", &["--publish-add", "8090:80", "--publish-rm", "80/udp"])?;
+    wait_published(&lab, 8090)?;
+    ensure!(datagram(&lab, manager).is_err(), "a removed port responds");
     manager.docker(&["stack", "rm", "shop"])?;
     until("our rules are gone", 2 * CONVERGE_TIMEOUT, || {
         let rules = manager.run(&["iptables", "--wait", "--list-rules", "FORWARD"])?;
@@ -93,10 +93,9 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
     })
 }
 
-fn every_kind_of_port(site: &Site) -> Result<()> {
+fn every_kind_of_port(lab: &DockerLab) -> Result<()> {
     // Without IPVS, Docker adds no DNAT rule for its mesh.
-    for (engine, chain) in
-        site.lab.engines.iter().flat_map(|engine| [(engine, "PREROUTING"), (engine, "OUTPUT")])
+    for (engine, chain) in lab.engines.iter().flat_map(|engine| [(engine, "PREROUTING"), (engine, "OUTPUT")])
     {
         iptables(
             engine,
@@ -106,27 +105,27 @@ fn every_kind_of_port(site: &Site) -> Result<()> {
         )?;
     }
     let format = "{{range .Endpoint.Ports}}{{.PublishedPort}} {{end}}";
-    let ports = site.lab.manager()?.docker(&["service", "inspect", "--format", format, "shop_web"])?;
+    let ports = lab.manager()?.docker(&["service", "inspect", "--format", format, "shop_web"])?;
     let picked =
         ports.split_whitespace().filter_map(|port| port.parse().ok()).max().context("it has no port")?;
     ensure!(picked >= 30_000, "Docker has picked no port: {ports}");
-    [8080, 9000, picked].into_iter().try_for_each(|port| site.reached(port))?;
-    site.refused(9001).context("nothing listens on its target")?;
-    site.lab.engines.iter().try_for_each(|engine| until("UDP", CONVERGE_TIMEOUT, || datagram(site, engine)))
+    [8080, 9000, picked].into_iter().try_for_each(|port| wait_published(lab, port))?;
+    wait_refused(lab, 9001).context("nothing listens on its target")?;
+    lab.engines.iter().try_for_each(|engine| until("UDP", CONVERGE_TIMEOUT, || datagram(lab, engine)))
 }
 
-fn datagram(site: &Site, engine: &Engine) -> Result<()> {
-    let socket = site.client.enter(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))??;
+fn datagram(lab: &DockerLab, engine: &Engine) -> Result<()> {
+    let socket = external_client(lab).enter(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))??;
     socket.set_read_timeout(Some(Duration::from_secs(1)))?;
     socket.connect((engine.address, 5353))?;
     socket.send(b"who")?;
     Ok(socket.receive(&mut [0; 64]).map(drop)?)
 }
 
-fn every_kind_of_client(site: &Site, tasks: [&Container; 2]) -> Result<()> {
-    let manager = site.lab.manager()?;
+fn every_kind_of_client(lab: &DockerLab, tasks: [&Container; 2]) -> Result<()> {
+    let manager = lab.manager()?;
     manager.docker(&["run", "--detach", "--name", "bridged", BUSYBOX, "sleep", "1000000"])?;
-    for engine in &site.lab.engines {
+    for engine in &lab.engines {
         for to in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 1, 1), engine.address] {
             client_address(&engine.netns, to, 8080).with_context(|| format!("{} to {to}", engine.name))?;
         }
@@ -140,8 +139,8 @@ fn every_kind_of_client(site: &Site, tasks: [&Container; 2]) -> Result<()> {
     fetch(manager, &tasks[1].id, manager.address, 8091).map(drop).context("a host port of another network")
 }
 
-fn firewall(site: &Site, task: &Container) -> Result<()> {
-    let manager = site.lab.manager()?;
+fn firewall(lab: &DockerLab, task: &Container) -> Result<()> {
+    let manager = lab.manager()?;
     let page = |host, port| fetch(manager, &task.id, host, port);
     page(SERVER.parse()?, 80).context("egress")?;
     outside::serve_web(&manager.netns, manager.address.into())?;
@@ -149,24 +148,24 @@ fn firewall(site: &Site, task: &Container) -> Result<()> {
     let connect = ["nc", "-w", "1", &manager.address.to_string(), "7951", "-e", "true"];
     manager.exec("bridged", &connect).context("control")?;
     ensure!(manager.exec(&task.id, &connect).is_err(), "the port of the cluster key is open");
-    let Some(IpAddr::V4(vip)) = resolve(&site.lab.engines, task, "web")?.pop_first() else { bail!("no VIP") };
+    let Some(IpAddr::V4(vip)) = resolve(&lab.engines, task, "web")?.pop_first() else { bail!("no VIP") };
     // As with the routing mesh, the rule sees the published port.
     iptables(manager, "-I DOCKER-USER -i eth0 -p tcp --dport 8080 -j DROP")?;
-    client_address(&site.client, manager.address, 8080).err().context("DOCKER-USER has no say")?;
-    client_address(&site.client, manager.address, 9000).context("control")?;
+    client_address(external_client(lab), manager.address, 8080).err().context("DOCKER-USER has no say")?;
+    client_address(external_client(lab), manager.address, 9000).context("control")?;
     fetch(manager, &task.id, vip, 8080).err().context("the VIP has the published port")?;
     fetch(manager, &task.id, vip, 80).context("control")?;
     iptables(manager, "-D DOCKER-USER 1")?;
     manager.run(&["sh", "-c", "iptables-save | grep -v ov- | iptables-restore"])?;
-    site.reached(8080).context("after a reload")
+    wait_published(lab, 8080).context("after a reload")
 }
 
 /// A client in the subnet that Docker has picked reaches the ports, as through the routing mesh.
-fn client_in_the_subnet(site: &Site, network: &str) -> Result<()> {
-    let (client, address) = (Netns::new(&format!("ovd-publish-{network}"))?, unused_address(site, network)?);
-    site.lab.underlay.attach(&client, "eth0", address.into(), 32, network)?;
+fn client_in_the_subnet(lab: &DockerLab, network: &str) -> Result<()> {
+    let (client, address) = (Netns::new(&format!("ovd-publish-{network}"))?, unused_address(lab, network)?);
+    lab.underlay.attach(&client, "eth0", address.into(), 32, network)?;
     client.ip("route add default dev eth0")?;
-    for engine in &site.lab.engines {
+    for engine in &lab.engines {
         engine.netns.ip(&format!("route add {address} dev eth0"))?;
         client_address(&client, engine.address, 8080).with_context(|| engine.name.clone())?;
         // The next audit would report it as a conflict.
@@ -176,8 +175,8 @@ fn client_in_the_subnet(site: &Site, network: &str) -> Result<()> {
 }
 
 /// The mesh reaches a task through its interface in the ingress network.
-fn ingress_rules(site: &Site, web: &Container, other: &Container) -> Result<()> {
-    let engine = site.lab.engine(web.host)?;
+fn ingress_rules(lab: &DockerLab, web: &Container, other: &Container) -> Result<()> {
+    let engine = lab.engine(web.host)?;
     let has_down = |task: &Container, count| {
         let links = engine.exec(&task.id, &["ip", "-o", "link"])?;
         ensure!(links.lines().filter(|link| !link.contains(",UP")).count() == count, "it has {links}");
@@ -185,49 +184,49 @@ fn ingress_rules(site: &Site, web: &Container, other: &Container) -> Result<()> 
     };
     has_down(web, 0).context("control")?;
     let address = web.ip("ingress", false)?;
-    until("control: the mesh reaches it", CONVERGE_TIMEOUT, || from_the_mesh(site, address))?;
+    until("control: the mesh reaches it", CONVERGE_TIMEOUT, || from_the_mesh(lab, address))?;
     let (IpAddr::V4(last), IpAddr::V4(others)) = (address, other.ip("ingress", false)?) else {
         bail!("the ingress network has IPv6")
     };
     // Docker's own rules keep a task from opening connections in that network, so a new task needs no help with that.
-    site.lab.manager()?.exec(&other.id, &["ping", "-c1", &last.to_string()]).context("control")?;
-    fetch(site.lab.manager()?, &other.id, last, 80).err().context("another task connects in ingress")?;
+    lab.manager()?.exec(&other.id, &["ping", "-c1", &last.to_string()]).context("control")?;
+    fetch(lab.manager()?, &other.id, last, 80).err().context("another task connects in ingress")?;
     let restrict = || {
-        site.lab.service_update("shop_web", &["--label-add", "overlay.allow-from=outside 80"])?;
+        lab.service_update("shop_web", &["--label-add", "overlay.allow-from=outside 80"])?;
         until("the task has left the mesh", CONVERGE_TIMEOUT, || has_down(web, 1))
     };
     restrict()?;
-    site.lab.service_update("shop_web", &["--label-rm", "overlay.allow-from"])?;
-    until("the task has returned to the mesh", CONVERGE_TIMEOUT, || from_the_mesh(site, address))?;
+    lab.service_update("shop_web", &["--label-rm", "overlay.allow-from"])?;
+    until("the task has returned to the mesh", CONVERGE_TIMEOUT, || from_the_mesh(lab, address))?;
     restrict()?;
-    site.reached(8080)?;
-    site.lab.service_update("shop_web", &["--network-rm", "shop_builtin"])?;
+    wait_published(lab, 8080)?;
+    lab.service_update("shop_web", &["--network-rm", "shop_builtin"])?;
     // Docker assigns the addresses in order.
     let next = Ipv4Addr::from_bits(last.max(others).to_bits() + 1);
     let is_over = AtomicBool::new(false);
     let (replaced, was_reached) = thread::scope(|scope| {
         let client = scope.spawn(|| {
-            let tries = iter::repeat_with(|| from_the_mesh(site, next.into()).is_ok());
+            let tries = iter::repeat_with(|| from_the_mesh(lab, next.into()).is_ok());
             tries.take_while(|_| !is_over.load(Ordering::Relaxed)).any(|is_reached| is_reached)
         });
         let replaced = until("a new task has left the mesh", CONVERGE_TIMEOUT, || {
-            let new = site.lab.tasks("shop_web")?.into_iter().find(|task| task.id != web.id);
+            let new = lab.tasks("shop_web")?.into_iter().find(|task| task.id != web.id);
             has_down(&new.context("there is none")?, 1)
         });
         is_over.store(true, Ordering::Relaxed);
         (replaced, client.join().unwrap_or(true))
     });
     replaced?;
-    let tasks = site.lab.manager()?.run(&["sh", "-c", "docker inspect $(docker service ps -q shop_web)"])?;
+    let tasks = lab.manager()?.run(&["sh", "-c", "docker inspect $(docker service ps -q shop_web)"])?;
     ensure!(tasks.contains(&format!("\"{next}/")), "control: no task has {next}");
     ensure!(!was_reached, "the mesh reaches a task that has just started");
-    site.reached(8080)?;
-    site.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "notes", &[]))
+    wait_published(lab, 8080)?;
+    lab.engines.iter().try_for_each(|engine| wait_reported(engine, "notes", &[]))
 }
 
 /// Connects to a task as the first node's load balancer would.
-fn from_the_mesh(site: &Site, task: IpAddr) -> Result<()> {
-    let balancer = site.lab.manager()?.path("/run/docker/netns/ingress_sbox");
+fn from_the_mesh(lab: &DockerLab, task: IpAddr) -> Result<()> {
+    let balancer = lab.manager()?.path("/run/docker/netns/ingress_sbox");
     inside(&balancer, || TcpStream::connect_timeout(&(task, 8080).into(), Duration::from_millis(20)))??;
     Ok(())
 }

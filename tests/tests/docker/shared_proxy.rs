@@ -2,15 +2,16 @@
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, Container, WEB},
+    docker::{CONVERGE_TIMEOUT, Container, DockerLab, WEB},
     until,
 };
 
 use crate::{
     cli::{binary, is_ours, wait_reported},
     egress::client_address,
+    external::{external_client, with_client},
     operation::{page, task},
-    site::Site,
+    scenario::swarm,
 };
 
 const EDGE: &str = r#"
@@ -43,30 +44,30 @@ fn stacks_reach_only_themselves_and_the_proxy() -> Result<()> {
     if !is_ours("shared_proxy::stacks_reach_only_themselves_and_the_proxy") {
         return Ok(());
     }
-    let site = Site::without_answer("proxy")?;
-    let manager = site.lab.manager()?;
+    let lab = with_client(swarm("proxy")?)?;
+    let manager = lab.manager()?;
     manager.stack_deploy("edge", EDGE)?;
-    let proxy = task(&site, "edge_proxy", 1)?;
+    let proxy = task(&lab, "edge_proxy", 1)?;
     manager.stack_deploy("blog", APP)?;
     manager.stack_deploy("shop", APP)?;
-    let job = task(&site, "shop_job", 1)?;
+    let job = task(&lab, "shop_job", 1)?;
     for (from, to) in [(&proxy, "shop_app"), (&proxy, "blog_app"), (&job, "shop_app"), (&job, "edge_proxy")] {
-        until(&format!("{to} responds"), 2 * CONVERGE_TIMEOUT, || page(&site, from, to))?;
+        until(&format!("{to} responds"), 2 * CONVERGE_TIMEOUT, || page(&lab, from, to))?;
     }
-    ensure!(page(&site, &job, "blog_app").is_err(), "a stack reaches another");
+    ensure!(page(&lab, &job, "blog_app").is_err(), "a stack reaches another");
     until("the proxy's port responds", CONVERGE_TIMEOUT, || {
-        client_address(&site.client, manager.address, 8080)
+        client_address(external_client(&lab), manager.address, 8080)
     })?;
     let explain = manager.run(&["sh", "-c", "\"$0\" explain shop_job app 80 2>&1", &binary()?])?;
     ensure!(explain.contains("each of blog_app, shop_app"), "{explain}");
-    remedy(&site, &job, &proxy).context("explain")?;
-    site.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))
+    remedy(&lab, &job, &proxy).context("explain")?;
+    lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))
 }
 
 /// `explain` follows a published port, and its remedy keeps the proxy's access.
-fn remedy(site: &Site, job: &Container, proxy: &Container) -> Result<()> {
-    let (manager, node) = (site.lab.manager()?, site.lab.engine(1)?.address.to_string());
-    site.lab.service_update("blog_app", &["--label-add", "overlay.publish=9001:80"])?;
+fn remedy(lab: &DockerLab, job: &Container, proxy: &Container) -> Result<()> {
+    let (manager, node) = (lab.manager()?, lab.engine(1)?.address.to_string());
+    lab.service_update("blog_app", &["--label-add", "overlay.publish=9001:80"])?;
     let script = "\"$0\" explain \"$@\" 2>&1 || true";
     let explain = |port| manager.run(&["sh", "-c", script, &binary()?, &job.id[..12], &node, port]);
     let remedy = until("it names the policy", CONVERGE_TIMEOUT, || {
@@ -74,9 +75,9 @@ fn remedy(site: &Site, job: &Container, proxy: &Container) -> Result<()> {
         Ok(printed.split_once("run: docker ").context(printed.clone())?.1.to_owned())
     })?;
     manager.run(&["sh", "-c", &format!("docker {remedy} --detach")])?;
-    until("the remedy works", CONVERGE_TIMEOUT, || page(site, job, "blog_app"))?;
-    page(site, proxy, "blog_app")?;
-    site.lab.service_create(
+    until("the remedy works", CONVERGE_TIMEOUT, || page(lab, job, "blog_app"))?;
+    page(lab, proxy, "blog_app")?;
+    lab.service_create(
         "idle",
         "edge_net",
         &["--endpoint-mode=vip", "--replicas=0", "--publish=9002:80"],

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use crate::{
     addresses::{allocated, network},
     cli::{is_ours, rows},
+    external::{ECHO_CLIENT, wait_published, with_client},
     scenario::{NET, all_reach, plugin, services, swarm},
-    site::{ECHO_CLIENT, Site},
 };
 
 #[test]
@@ -54,8 +54,8 @@ fn published_ports_of_a_dual_stack_network_are_ipv4() -> Result<()> {
     if !is_ours("v6::published_ports_of_a_dual_stack_network_are_ipv4") {
         return Ok(());
     }
-    let site = Site::without_answer("sixports")?;
-    let (lab, manager) = (&site.lab, site.lab.manager()?);
+    let lab = &with_client(swarm("sixports")?)?;
+    let manager = lab.manager()?;
     for engine in &lab.engines {
         engine.netns.sysctl("net/ipv6/conf/all/forwarding", "1")?;
     }
@@ -72,7 +72,7 @@ fn published_ports_of_a_dual_stack_network_are_ipv4() -> Result<()> {
         &["--endpoint-mode=vip", "--publish=8080:80"],
         &[WEB, "sh", "-c", ECHO_CLIENT],
     )?;
-    site.reached(8080)?;
+    wait_published(lab, 8080)?;
     let range: IpNet = "10.9.0.128/25".parse()?;
     let vips: Vec<_> =
         rows(manager, &["service", "list"])?.iter().map(|row| row["vips"][0].clone()).collect();

@@ -7,7 +7,7 @@ use overlay_lab::{Container, Lab, Receive as _, figure, hang_timeout, run, until
 use overlay_tests::{
     LabBuilder,
     groups::listen,
-    sites::{Site, private, public},
+    sites::{NatRouter, private, public},
     support::{self, SUBNETS, addresses, got_echo_reply},
     tap::Tap,
 };
@@ -61,7 +61,7 @@ fn an_encrypted_network_prefers_the_private_address_and_fails_over() {
     let mut lab = hosts("failover", 3);
     lab.cluster.networks.retain(|network| network.name == SECRET);
     lab.cluster.networks[0].multicast = true;
-    let (site, home) = (Site::new(&lab, "r1", public(51)), Site::new(&lab, "r2", public(52)));
+    let (site, home) = (NatRouter::new(&lab, "r1", public(51)), NatRouter::new(&lab, "r2", public(52)));
     for host in 0..=HOME {
         let number = host as u8 + 1;
         if host < HOME {
@@ -107,11 +107,11 @@ fn an_encrypted_network_prefers_the_private_address_and_fails_over() {
     assert_eq!(routes(&lab), "");
 }
 
-fn start() -> (Lab, [Site; 4]) {
+fn start() -> (Lab, [NatRouter; 4]) {
     let mut lab = LabBuilder::bare("sites", 4).gossip().build();
     let sites = [0, 1, HOME, LATE].map(|host| {
         let number = host as u8 + 1;
-        let site = Site::new(&lab, &format!("r{number}"), public(50 + number));
+        let site = NatRouter::new(&lab, &format!("r{number}"), public(50 + number));
         if host < HOME {
             site.add_translated(&mut lab, host, private(4), public(100 + number));
             lab.hosts[host].set_node("public_address", &public(100 + number).to_string()).expect("set");
@@ -209,7 +209,7 @@ fn keys_rotate(lab: &Lab) {
 }
 
 /// The servers can probe the home node only inside WireGuard.
-fn traffic_outlasts_the_agent(lab: &mut Lab, site: &Site) {
+fn traffic_outlasts_the_agent(lab: &mut Lab, site: &NatRouter) {
     wait_for("the probes use the new device", CONVERGE_TIMEOUT, || {
         run(lab.hosts[0].overlay().args(["ping", "h3"])).is_ok()
     });

@@ -6,7 +6,7 @@ use overlay_lab::{run, wait_for};
 use overlay_tests::{
     LabBuilder,
     fleet::Fleet,
-    sites::{Site, private, public},
+    sites::{NatRouter, private, public},
     support::{self, Drops, SUBNETS, addresses, wait_healthy},
     transfer::{Pair, listen},
 };
@@ -15,7 +15,7 @@ use overlay_user::api::types::{NatPath, NodeState};
 use crate::{CONVERGE_TIMEOUT, container, transfers, wait_reachable};
 
 /// Puts a host behind a 1:1 NAT, and tells it its public address.
-fn add_server(site: &Site, fleet: &mut Fleet, host: usize, inside: u8) {
+fn add_server(site: &NatRouter, fleet: &mut Fleet, host: usize, inside: u8) {
     let outside = public(101 + host as u8);
     site.add_translated(&mut fleet.lab, host, private(inside), outside);
     fleet.lab.hosts[host].set_node("public_address", &outside.to_string()).expect("set");
@@ -39,7 +39,8 @@ fn wait_blocked(fleet: &Fleet, host: usize, text: &str) {
 fn sites_with_equal_private_addresses_form_one_network() {
     // h1 and h2 share a site, h3 has h2's private address at another, and h4 has a public address on its NIC.
     let mut fleet = Fleet::unstarted("sites", 4);
-    let sites = [("r1", 51), ("r2", 52)].map(|(name, number)| Site::new(&fleet.lab, name, public(number)));
+    let sites =
+        [("r1", 51), ("r2", 52)].map(|(name, number)| NatRouter::new(&fleet.lab, name, public(number)));
     for (site, host, inside) in [(0, 0, 4), (0, 1, 5), (1, 2, 5)] {
         add_server(&sites[site], &mut fleet, host, inside);
     }
@@ -72,7 +73,7 @@ fn sites_with_equal_private_addresses_form_one_network() {
 #[test]
 fn an_unencrypted_network_does_not_fail_over_to_the_public_address() {
     let mut fleet = Fleet::unstarted("pinned", 2);
-    let site = Site::new(&fleet.lab, "r1", public(51));
+    let site = NatRouter::new(&fleet.lab, "r1", public(51));
     add_server(&site, &mut fleet, 0, 4);
     add_server(&site, &mut fleet, 1, 5);
     // Control: the public addresses work, until the private ones do.
@@ -104,7 +105,7 @@ fn an_unencrypted_network_does_not_fail_over_to_the_public_address() {
 #[test]
 fn status_names_the_setting_and_a_wrong_address_is_refused() {
     let mut fleet = Fleet::unstarted("advice", 2);
-    let site = Site::new(&fleet.lab, "r1", public(51));
+    let site = NatRouter::new(&fleet.lab, "r1", public(51));
     site.add_translated(&mut fleet.lab, 1, private(4), public(102));
     fleet.lab.hosts[1].host_name = Some("h2".to_owned());
     fleet.start();
@@ -137,7 +138,7 @@ fn a_cluster_file_declares_public_addresses() {
     lab.cluster.networks[0].options.push_str("routing = \"fastest\"\n");
     let _sites = [0, 1].map(|host| {
         let (number, site) = (host as u8 + 1, format!("r{host}"));
-        let site = Site::new(&lab, &site, public(50 + number));
+        let site = NatRouter::new(&lab, &site, public(50 + number));
         site.add_translated(&mut lab, host, private(4), public(100 + number));
         lab.cluster.nodes[host].options = format!("public_address = \"{}\"\n", public(100 + number));
         lab.declare_container(host, "blue", &format!("c{number}"), &addresses(number)).expect("declared");

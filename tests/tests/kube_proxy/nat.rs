@@ -8,7 +8,7 @@ use overlay_lab::{
     wait_for,
 };
 use overlay_tests::{
-    sites::{Site, private, public},
+    sites::{NatRouter, private, public},
     support::wait_healthy,
 };
 use serde_json::json;
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 #[test]
 fn pods_reach_a_node_at_its_external_ip() -> Result<()> {
     let mut cluster = Cluster::new("kpnat", 2, PodNetwork::Overlay)?;
-    let site = Site::new(&cluster.lab, "r1", public(51));
+    let site = NatRouter::new(&cluster.lab, "r1", public(51));
     site.add_translated(&mut cluster.lab, 1, private(4), public(52));
     let mut node = cluster.api.get("Node", "h2").context("a Node")?;
     node["status"]["addresses"] = json!([{ "type": "InternalIP", "address": private(4) }, { "type": "ExternalIP", "address": public(52) }]);

@@ -9,10 +9,7 @@ use overlay_lab::{
 use overlay_tests::{
     LabBuilder,
     frames::{VXLAN, udp4, vxlan_payload},
-    support::{
-        BLUE, Drops, addresses, assert_connected, container, forwarded, links, mac, start, v4,
-        wait_for_capture,
-    },
+    support::{BLUE, Drops, addresses, assert_connected, container, forwarded, links, mac, start, v4},
 };
 
 /// The properties of an underlay of one address family.
@@ -165,14 +162,14 @@ fn forged_is_dropped(family: &Family) {
     let before = Drops::read(host);
     let socket = host.netns.bind_udp((family.any, 0)).expect("bound");
     socket.send_to(&forged, (host.vtep, VXLAN)).expect("sent");
-    wait_for_capture();
+    lab.underlay.netns.await_marker().expect("a marker");
     before.since(host).assert(&[("forged_anchor", None, 1)], "from the host itself");
     // From another node, the VNI matches no network.
     let before = Drops::read(host);
     let other = &lab.hosts[1].netns;
     let socket = other.bind_udp((family.any, 0)).expect("bound");
     socket.send_to(&forged, (host.vtep, VXLAN)).expect("sent");
-    wait_for_capture();
+    lab.underlay.netns.await_marker().expect("a marker");
     before.since(host).assert(&[("unknown_vni", None, 1)], "from the underlay");
     assert_eq!(capture.count("udp.port == 6001").expect("tshark"), 0);
     assert_connected(a, container(&lab, "b"));
@@ -291,7 +288,7 @@ fn forwarded_packets_are_valid(family: &Family) {
     let data = Data::new("onward").expect("a file");
     assert_eq!(data.transfer(a, &behind, far, Data::CHECKSUM_COMMAND).expect("sent"), data.checksum);
     assert_eq!(QUIC.send(a, &behind, far).expect("sent"), 100);
-    wait_for_capture();
+    lab.underlay.netns.await_marker().expect("a marker");
     let frames = |filter: &str| capture.count(filter).expect("tshark");
     let mut frames = frames;
     let with_payload = "tcp.len > 0 || udp.length == 1208";

@@ -11,7 +11,7 @@ use overlay_tests::{
     LabBuilder,
     connections::service,
     frames::{udp4, udp6},
-    support::{BLUE, RED, addresses, assert_connected, container, mac, v4, v6, wait_for_capture},
+    support::{BLUE, RED, addresses, assert_connected, container, mac, v4, v6},
 };
 
 /// Two hosts with blue routed directly: `a` (1) on the first and `b` (2) on the second, and what `declare` adds.
@@ -74,7 +74,6 @@ fn containers_get_the_same_frames_without_outer_headers() {
         for (from, frame, ..) in &rows {
             container(&lab, from).netns.inject("eth0", std::slice::from_ref(frame)).expect("sent");
         }
-        wait_for_capture();
         let port = |row: usize| (6000 + row).to_string();
         let direct = rows.iter().enumerate().filter(|(_, row)| row.3).map(|(row, _)| [port(row)]);
         let seen = wire.fields(&format!("{filter} && !vxlan"), &["udp.dstport"]).expect("tshark");

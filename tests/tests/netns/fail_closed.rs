@@ -11,9 +11,7 @@ use std::{
 use overlay_lab::{Capture, Container, Host, Lab, Receive as _, run, wait_for};
 use overlay_tests::{
     frames::{BROADCAST, udp4, udp6},
-    support::{
-        self, assert_connected, container, device_mac, host_ifname, mac, pair, v4, v6, wait_for_capture,
-    },
+    support::{self, assert_connected, container, device_mac, host_ifname, mac, pair, v4, v6},
     udp,
 };
 
@@ -66,7 +64,6 @@ fn leaving(lab: &Lab, a: &Container, frames: &[Vec<u8>]) -> Vec<Vec<String>> {
         a.netns.ping(ip);
     }
     a.netns.inject("eth0", frames).expect("sent");
-    wait_for_capture();
     // Excludes the host's own multicast.
     let ours = "udp.port == 6100 || eth.src == 02:42:0a:01:00:01 || ip.addr == 10.1.0.0/24 || ipv6.addr == fd00:1::/64";
     capture.fields(ours, &["frame.number", "_ws.col.Info"]).expect("tshark")

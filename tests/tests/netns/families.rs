@@ -10,7 +10,7 @@ use overlay_tests::{
     LabBuilder,
     support::{
         BLUE, Drops, addresses, assert_connected, assert_no_repairs, container, declare_external, device_mac,
-        dump, mac, passes, start, v4, v6, wait_for_capture,
+        dump, mac, passes, start, v4, v6,
     },
 };
 use serde_json::Value;
@@ -71,7 +71,6 @@ fn ipv4_and_ipv6_traffic_crosses_an_ipv6_underlay() {
     assert_connected(a, b);
     let mut inside = Capture::inbound(&b.netns, "eth0", "ether proto 0x88b5").expect("a capture");
     a.netns.inject("eth0", &not_ip()).expect("sent");
-    wait_for_capture();
     assert_eq!(inside.count("").expect("tshark"), not_ip().len(), "not IP");
     let rows = capture.fields("", &["ipv6.src", "ipv6.dst", "udp.checksum"]).expect("tshark");
     assert!(rows.len() >= 8 + not_ip().len(), "{} packets", rows.len());
@@ -213,7 +212,7 @@ fn route_via_an_ipv6_router_and_its_mtu_are_applied() {
         wait_for(via, LIMIT, || vtep()["next_hop"] == via && a.netns.ping(v4(2).into()));
         let mut capture = Capture::inbound(&router, "eth0", "udp port 4789").expect("a capture");
         assert_connected(a, b);
-        wait_for_capture();
+        lab.underlay.netns.await_marker().expect("a marker");
         assert!(capture.fields("", &["ipv6.src"]).expect("tshark").len() >= 4, "via {via}");
         assert_eq!(vtep()["mtu"], 1330);
     }

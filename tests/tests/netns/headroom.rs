@@ -6,7 +6,7 @@ use overlay_lab::{Capture, Container, Lab};
 use overlay_tests::{
     LabBuilder,
     frames::{BROADCAST, udp4},
-    support::{BLUE, addresses, container, detach, host_ifname, links, mac, v4, wait_for_capture},
+    support::{BLUE, addresses, container, detach, host_ifname, links, mac, v4},
 };
 use serde_json::Value;
 
@@ -22,7 +22,6 @@ fn broadcasts_received(a: &Container, c: &Container) -> usize {
     let mut capture = Capture::inbound(&c.netns, "eth0", "").expect("a capture");
     let frame = udp4((mac(1), BROADCAST), v4(1), v4(3), PORT);
     a.netns.inject("eth0", &[frame.clone(), frame]).expect("sent");
-    wait_for_capture();
     capture.count(&format!("udp.port == {PORT}")).expect("tshark")
 }
 

@@ -7,10 +7,7 @@ use overlay_tests::{
     LabBuilder,
     frames::{fix_checksum, udp4},
     groups::{assert_received, listen, received, send},
-    support::{
-        BLUE, CONTAINER_TRAFFIC, Drops, addresses, assert_connected, container, mac, pair, v4, v6,
-        wait_for_capture,
-    },
+    support::{BLUE, CONTAINER_TRAFFIC, Drops, addresses, assert_connected, container, mac, pair, v4, v6},
 };
 
 /// Whether a UDP datagram in an IP packet of `size` bytes arrives.
@@ -26,7 +23,6 @@ fn arrives(a: &Container, b: &Container, size: usize) -> bool {
     // No UDP checksum, which IPv4 allows.
     frame[40..42].fill(0);
     a.netns.inject("eth0", &[frame]).expect("sent");
-    wait_for_capture();
     !capture.fields("udp.dstport == 6001", &["frame.number"]).expect("tshark").is_empty()
 }
 
@@ -74,7 +70,7 @@ fn encrypted_network_never_sends_unencrypted() {
         send(a, group, b"hello");
     }
     assert_connected(a, c);
-    wait_for_capture();
+    lab.underlay.netns.await_marker().expect("a marker");
     assert_eq!(capture.count("").expect("tshark"), 0, "on the underlay");
     assert!(received(&at_b).is_empty());
     assert!(before.since(&lab.hosts[0]).count("not_encrypted", "red") >= 4);

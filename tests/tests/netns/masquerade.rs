@@ -11,9 +11,7 @@ use std::{
 use overlay_lab::{Container, Host, Lab, Netns, Receive as _, figure, run, wait_for};
 use overlay_tests::{
     frames::{VXLAN, udp4, vxlan_payload},
-    support::{
-        BLUE, BLUE_VNI, Drops, RED, RED_VNI, assert_connected, container, mac, pair, v4, wait_for_capture,
-    },
+    support::{BLUE, BLUE_VNI, Drops, RED, RED_VNI, assert_connected, container, mac, pair, v4},
     udp,
 };
 
@@ -169,7 +167,7 @@ fn forged_vxlan_in_one_gso_segment_is_detected() {
     before.since(host).assert(&[], "control");
     datagrams[13] = forged();
     send_segments(&a.netns, &datagrams);
-    wait_for_capture();
+    lab.underlay.netns.await_marker().expect("a marker");
     assert_eq!(arrived(), 0);
     before.since(host).assert(&[("vxlan_from_container", Some(BLUE), 1)], "one GSO packet");
 }

@@ -15,7 +15,7 @@ use overlay_lab::{
 use overlay_tests::{
     LabBuilder,
     frames::{BROADCAST, udp4},
-    support::{BLUE, Drops, RED, addresses, container, mac, start, v4, wait_for_capture},
+    support::{BLUE, Drops, RED, addresses, container, mac, start, v4},
 };
 
 /// The manual, whose first example is the policy of these tests.
@@ -150,7 +150,6 @@ fn copies_of_a_broadcast_and_large_datagrams_follow_the_policy() {
         let frame = udp4((mac(number), BROADCAST), v4(number), Ipv4Addr::BROADCAST, port);
         container(&lab, sender).netns.inject("eth0", &[frame]).expect("sent");
     }
-    wait_for_capture();
     let seen =
         captures.each_mut().map(|capture| capture.fields("", &["udp.dstport"]).expect("tshark").concat());
     assert_eq!(seen, [&["6001"][..], &["6000", "6000", "6002", "6001"]]);

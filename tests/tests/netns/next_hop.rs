@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use overlay_lab::{Capture, Container, wait_for};
-use overlay_tests::support::{assert_connected, container, mac, pair, v4, wait_for_capture};
+use overlay_tests::support::{assert_connected, container, mac, pair, v4};
 
 /// An EtherType for experiments (IEEE 802 local experimental).
 const EXPERIMENTAL: u16 = 0x88b5;
@@ -23,7 +23,6 @@ fn not_ip() -> Vec<Vec<u8>> {
 fn delivered(a: &Container, b: &Container, frames: &[Vec<u8>]) -> Vec<String> {
     let mut capture = Capture::inbound(&b.netns, "eth0", "ether proto 0x88b5").expect("a capture");
     a.netns.inject("eth0", frames).expect("sent");
-    wait_for_capture();
     capture.fields("", &["data.data"]).expect("tshark").concat()
 }
 

@@ -8,7 +8,7 @@ use overlay_lab::{Capture, Lab};
 use overlay_tests::{
     LabBuilder,
     frames::{Macs, icmpv6_frame, udp4},
-    support::{BLUE, Drops, container, mac, v4, v6, wait_for_capture},
+    support::{BLUE, Drops, container, mac, v4, v6},
 };
 
 const MACS: Macs = ([0x02, 0x42, 10, 1, 0, 1], [0x02, 0x42, 10, 1, 0, 2]);
@@ -41,7 +41,6 @@ fn delivered(lab: &Lab) -> [usize; 2] {
     let control = udp4(MACS, v4(1), Ipv4Addr::new(10, 1, 0, 2), 6999);
     let frames = [&[advertisement()], &dhcp()[..], &[control]].concat();
     a.netns.inject("eth0", &frames).expect("sent");
-    wait_for_capture();
     let mut count = |filter: &str| capture.count(filter).expect("tshark");
     assert_eq!(count("udp.dstport == 6999"), 1, "control");
     [count("icmpv6.type == 134"), count("udp.srcport == 67 || udp.srcport == 547")]

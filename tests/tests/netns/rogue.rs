@@ -12,7 +12,7 @@ use overlay_tests::{
     frames::{VXLAN, Vxlan, udp4},
     support::{
         BLUE, BLUE_VNI, Drops, RED, RED_VNI, addresses, assert_connected, container, device_mac, mac, start,
-        v4, wait_for_capture,
+        v4,
     },
     udp,
 };
@@ -58,7 +58,6 @@ impl Rogue {
         let target = container(&self.lab, name);
         let mut capture = Capture::inbound(&target.netns, "eth0", "").expect("a capture");
         self.netns.inject("eth0", frames).expect("sent");
-        wait_for_capture();
         capture.fields("udp.srcport == 5555", &["udp.dstport"]).expect("tshark").concat()
     }
 

@@ -7,7 +7,7 @@ use overlay_tests::{
     LabBuilder,
     fixture::{EndpointAddrs, OWN},
     frames::{Arp, Macs, Nd, udp4, udp6},
-    support::{BLUE, Drops, container, mac, pair, v4, v6, wait_for_capture},
+    support::{BLUE, Drops, container, mac, pair, v4, v6},
 };
 
 /// The endpoint numbers of the sender, and of a remote and a local target.
@@ -126,7 +126,6 @@ fn spoofed_packets_are_dropped_and_counted() {
             let before = Drops::read(&lab.hosts[0]);
             let mut capture = Capture::inbound(&target.netns, "eth0", "").expect("a capture");
             sender.netns.inject("eth0", &[spoof.frame, spoof.valid]).expect("sent");
-            wait_for_capture();
             let seen = capture.fields(spoof.shown.0, &[spoof.shown.1]).expect("tshark");
             assert_eq!(seen, [[spoof.value]], "{what}");
             before.since(&lab.hosts[0]).assert(&[(spoof.reason, Some(BLUE), 1)], &what);
@@ -139,7 +138,6 @@ fn arp_replies(lab: &Lab, frames: &[Vec<u8>]) -> Vec<Vec<String>> {
     let a = container(lab, "a");
     let mut capture = Capture::inbound(&a.netns, "eth0", "arp").expect("a capture");
     a.netns.inject("eth0", frames).expect("sent");
-    wait_for_capture();
     capture.fields("arp.opcode == 2", &["arp.src.proto_ipv4", "arp.src.hw_mac"]).expect("tshark")
 }
 
@@ -191,7 +189,6 @@ fn allowed_addresses_pass_the_source_check() {
         udp4((mac(1), mac(2)), Ipv4Addr::new(192, 168, 8, 9), v4(2), 6004),
     ];
     a.netns.inject("eth0", &frames).expect("sent");
-    wait_for_capture();
     let seen = capture.fields("udp.srcport == 5555", &["udp.dstport"]).expect("tshark");
     assert_eq!(seen.concat(), ["6001", "6002", "6003"]);
     before.since(&lab.hosts[0]).assert(&[("spoofed_ip", Some(BLUE), 1)], "outside the allowed prefix");
@@ -206,7 +203,6 @@ fn frames_to_an_unknown_mac_or_the_sender_are_dropped_and_counted() {
         a.netns
             .inject("eth0", &[udp4((mac(SENDER), mac(number)), v4(SENDER), v4(number), 6001)])
             .expect("sent");
-        wait_for_capture();
         before.since(host).assert(&[(reason, Some(BLUE), 1)], reason);
     }
 }

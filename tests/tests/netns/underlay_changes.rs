@@ -5,7 +5,7 @@ use std::time::Duration;
 use overlay_lab::{Capture, Container, Lab, Netns, Underlay, wait_for};
 use overlay_tests::support::{
     BLUE, CONTAINER_TRAFFIC, Drops, assert_connected, container, dump, host_ifname, links, pair, passes, v4,
-    v6, wait_for_capture,
+    v6,
 };
 
 /// Timeout for the agent to apply a change.
@@ -100,7 +100,7 @@ fn route_change_to_a_vtep_is_applied() {
             Capture::inbound(&gateway, "eth0", &format!("udp port 4789 and {CONTAINER_TRAFFIC}"))
                 .expect("a capture");
         assert_connected(a, b);
-        wait_for_capture();
+        lab.underlay.netns.await_marker().expect("a marker");
         capture.fields("", &["ip.src"]).expect("tshark").len()
     };
     assert_eq!(next_hop(), "10.88.0.2");

@@ -6,7 +6,7 @@ use std::{
 };
 
 use overlay_lab::{Capture, Lab};
-use overlay_tests::support::{BLUE_VNI, CONTAINER_TRAFFIC, container, pair, wait_for_capture};
+use overlay_tests::support::{BLUE_VNI, CONTAINER_TRAFFIC, container, pair};
 
 use crate::{anchor::offloads, traffic};
 
@@ -61,7 +61,7 @@ fn captured(lab: &Lab) -> Capture {
     offloads(&lab.underlay.netns, "h1", "tso off gso off gro off");
     let capture = Capture::start(&lab.underlay.netns, "h1", CONTAINER_TRAFFIC).expect("a capture");
     traffic::mixed(a, b);
-    wait_for_capture();
+    a.netns.await_marker().expect("a marker");
     capture
 }
 
@@ -110,7 +110,7 @@ fn registered_source_port_does_not_confuse_the_decoder() {
     let (from, to) = (a.ip(false).expect("IPv4"), b.ip(false).expect("IPv4"));
     let send = || UdpSocket::bind((from, OWNED))?.send_to(&[1, 0, 0, 1, 0xff, 0xff, 3, 9], (to, 6100));
     a.netns.enter(send).expect("the namespace").expect("sent");
-    wait_for_capture();
+    a.netns.await_marker().expect("a marker");
     let rows = capture.fields(&format!("udp.srcport == {OWNED} && !icmp"), &["udp.dstport", "_ws.malformed"]);
     assert_eq!(rows.expect("tshark"), [["4789,6100", ""]]);
 }

@@ -9,7 +9,7 @@ use overlay_lab::{Container, Lab, Netns, wait_for};
 use overlay_tests::{
     LabBuilder,
     groups::{LEARN_TIMEOUT, PORT, assert_received, learned, listen, received, send, settle},
-    support::{BLUE, addresses, container, declare_external, device_mac, start, wait_for_capture},
+    support::{BLUE, addresses, container, declare_external, device_mac, start},
 };
 
 /// The bridge's address on the underlay.
@@ -106,7 +106,7 @@ fn assert_multicast_works(peer: &BridgePeer) {
         let mut capture = overlay_lab::Capture::inbound(&peer.bridge, "vxlan0", &filter).expect("a capture");
         send(a, other, b"not there");
         send(a, group, b"there");
-        wait_for_capture();
+        peer.bridge.await_marker().expect("a marker");
         assert_eq!(received(&at_b).len(), 1);
         assert_eq!(capture.count("udp").expect("tshark"), 1, "{group} alone");
         // The reverse direction.

@@ -6,7 +6,7 @@ use overlay_lab::{Capture, figure, fixture::endpoint_addrs};
 use overlay_tests::{
     fixture::EndpointAddrs,
     frames::{Arp, Nd, solicited},
-    support::{BLUE, Drops, mac, v4, v6, wait_for_capture},
+    support::{BLUE, Drops, mac, v4, v6},
 };
 
 use crate::peer::{DEVICE, NUMBER, Peer};
@@ -59,7 +59,6 @@ fn spoofed_arp_and_nd_from_the_peer_are_dropped_and_counted() {
             // Match the frame by its bytes, because both ends also send their own requests.
             let packet: Vec<String> = frame[14..].iter().map(|byte| format!("{byte:02x}")).collect();
             peer.netns.inject(DEVICE, &[frame]).expect("sent");
-            wait_for_capture();
             let shown = format!("frame contains {}", packet.join(":"));
             capture.count(&shown).expect("tshark")
         };

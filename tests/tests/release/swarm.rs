@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use data_encoding::BASE64;
 use overlay_lab::{
-    Netns, Process,
+    Process,
     docker::{BUSYBOX, CONVERGE_TIMEOUT, DockerLab, Engine, LabOptions, WEB, resolve},
     figure, registry, run, until,
 };
@@ -135,8 +135,7 @@ fn the_readme_installs_and_later_nodes_follow() -> Result<()> {
 
 /// Deploys the README's stack file, whose task must see a client's address through every node.
 fn readme_stack(lab: &DockerLab) -> Result<()> {
-    let (manager, client) = (lab.manager()?, Netns::new("ovr-install-out")?);
-    lab.underlay.attach(&client, "eth0", CLIENT.into(), 24, "out")?;
+    let (manager, client) = (lab.manager()?, lab.add_machine("out", CLIENT)?);
     manager.stack_deploy("shop", &code_block("README.md", "Docker Swarm", ("yaml", 0))?)?;
     let task = lab.wait_tasks("shop_web", 1)?.pop().context("there is no task")?;
     for engine in &lab.engines {

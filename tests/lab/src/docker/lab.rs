@@ -48,6 +48,8 @@ pub struct LabOptions {
 pub struct DockerLab {
     /// The engines, starting with `h1`.
     pub engines: Vec<Engine>,
+    /// The external client, if the test has added one.
+    pub client: Option<Netns>,
     /// The hosts' network.
     pub underlay: Underlay,
     /// The network driver.
@@ -89,8 +91,14 @@ impl DockerLab {
         let dir = files.dir();
         let underlay = Underlay::new(&format!("{name}-ul"), MTU, options.cable)?;
         let dns = if options.cable { None } else { Some(reject_outside_traffic(&underlay)?) };
-        let mut lab =
-            Self { engines: Vec::new(), underlay, driver: options.driver.clone(), _dns: dns, files };
+        let mut lab = Self {
+            engines: Vec::new(),
+            client: None,
+            underlay,
+            driver: options.driver.clone(),
+            _dns: dns,
+            files,
+        };
         for number in 1..=options.hosts {
             lab.add_host(options, number)?;
         }
@@ -117,12 +125,18 @@ impl DockerLab {
         Ok(lab)
     }
 
+    /// Attaches a namespace to the underlay.
+    pub fn add_machine(&self, name: &str, address: Ipv4Addr) -> Result<Netns> {
+        let netns = Netns::new(&format!("{}-{name}", self.files.name))?;
+        self.underlay.attach(&netns, "eth0", address.into(), 24, name)?;
+        Ok(netns)
+    }
+
     fn add_host(&mut self, options: &LabOptions, number: u8) -> Result<()> {
         let lab = &options.name;
         let name = format!("h{number}");
         let address = Ipv4Addr::new(10, 77, 0, number);
-        let netns = Netns::new(&format!("{lab}-{name}"))?;
-        self.underlay.attach(&netns, "eth0", address.into(), 24, &name)?;
+        let netns = self.add_machine(&name, address)?;
         if !options.cable {
             netns.ip(&format!("route add default via {ROUTER}"))?;
         }

@@ -18,7 +18,7 @@ use overlay_tests::{
     support::Drops,
 };
 
-use super::{Site, TIMEOUT, expect, server};
+use super::{TIMEOUT, attach, expect, lab, server};
 
 const SERVER: (&str, u16) = ("10.1.0.1", 53);
 
@@ -49,11 +49,11 @@ fn no_lookup_fails(client: &Netns, work: impl FnOnce() -> Result<()>) -> Result<
 
 #[test]
 fn no_lookup_fails_in_a_restart_an_upgrade_or_a_flood() -> Result<()> {
-    let mut site = Site::up("dnsload")?;
-    let (web, noisy) = (site.container(0, "web", "blue")?, site.container(0, "noisy", "blue")?);
-    let _db = site.container(1, "db", "blue --ip 10.1.0.200")?;
+    let (mut lab, _upstream) = lab("dnsload")?;
+    let (web, noisy) = (attach(&lab.hosts[0], "web", "blue")?, attach(&lab.hosts[0], "noisy", "blue")?);
+    let _db = attach(&lab.hosts[1], "db", "blue --ip 10.1.0.200")?;
     expect(&web, SERVER.0, &[("db", "NOERROR 10.1.0.200")])?;
-    let host = &mut site.lab.hosts[0];
+    let host = &mut lab.hosts[0];
     let lookups = no_lookup_fails(&web, || {
         host.restart_agent()?;
         host.kill_agent()?;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
     HostSoftware,
-    docker::{CONVERGE_TIMEOUT, Engine, StopSignal, WEB},
+    docker::{CONVERGE_TIMEOUT, DockerLab, Engine, StopSignal, WEB},
     until,
 };
 
@@ -11,9 +11,9 @@ use super::fetch;
 use crate::{
     cli::{is_ours, overlay, text, wait_reported},
     egress::client_address,
+    external::{ECHO_CLIENT, external_client, wait_published, with_client},
     outside::{self, SERVER},
-    scenario::{NET, lab},
-    site::{ECHO_CLIENT, Site},
+    scenario::{NET, lab, swarm},
 };
 
 /// Starts it, and first a system bus without access control.
@@ -32,9 +32,9 @@ fn iptables_that_drop_everything_need_no_rules_by_hand() -> Result<()> {
     if !is_ours("publish::firewalls::iptables_that_drop_everything_need_no_rules_by_hand") {
         return Ok(());
     }
-    let site = Site::of(lab("iptables", 1, true)?, "iptables")?;
-    let host = site.lab.manager()?;
-    serve(&site)?;
+    let lab = with_client(lab("iptables", 1, true)?)?;
+    let host = lab.manager()?;
+    serve(&lab)?;
     for (program, closed) in [
         ("iptables-nft", "-P FORWARD ACCEPT; $0 -A FORWARD -m conntrack --ctstate NEW -j REJECT"),
         ("iptables-nft", "-F FORWARD; $0 -A FORWARD -m comment --comment 'the rest' -j DROP"),
@@ -42,34 +42,34 @@ fn iptables_that_drop_everything_need_no_rules_by_hand() -> Result<()> {
         ("iptables-legacy", "-N DOCKER-USER; $0 -I FORWARD -j REJECT"),
     ] {
         host.run(&["sh", "-ec", &format!("$0 {closed}"), program])?;
-        works(&site).with_context(|| format!("{program} {closed}"))?;
+        works(&lab).with_context(|| format!("{program} {closed}"))?;
     }
     for program in ["iptables-nft", "iptables-legacy"] {
-        allowlist(&site, program).context(program)?;
+        allowlist(&lab, program).context(program)?;
     }
     host.netns.sysctl("net/ipv4/conf/eth0/forwarding", "0")?;
     wait_reported(host, "problems", &["does not forward IPv4 from eth0"])?;
     host.netns.sysctl("net/ipv4/conf/eth0/forwarding", "1")?;
-    works(&site)?;
-    no_rules_remain(&site, "iptables-nft-save; iptables-legacy-save")
+    works(&lab)?;
+    no_rules_remain(&lab, "iptables-nft-save; iptables-legacy-save")
 }
 
 /// A rule in `DOCKER-USER` has its say, even without Docker's jump to it, and is no fault.
-fn allowlist(site: &Site, program: &str) -> Result<()> {
-    let host = site.lab.manager()?;
+fn allowlist(lab: &DockerLab, program: &str) -> Result<()> {
+    let host = lab.manager()?;
     let rule =
         |verb| host.run(&["sh", "-c", &format!("{program} {verb} DOCKER-USER -p tcp --dport 8080 -j DROP")]);
     let audits = || overlay(host, &["status"])?["audit"]["runs"].as_u64().context("no count of audits");
     rule("-I")?;
     let first = audits()?;
     until("two audits have seen it drop connections", CONVERGE_TIMEOUT, || {
-        client_address(&site.client, host.address, 8080).err().context("the rule has no say")?;
+        client_address(external_client(lab), host.address, 8080).err().context("the rule has no say")?;
         ensure!(audits()? > first + 2, "not yet");
         Ok(())
     })?;
     ensure!(text(&overlay(host, &["status"])?, "state") == "healthy");
     rule("-D")?;
-    works(site)
+    works(lab)
 }
 
 #[test]
@@ -77,19 +77,19 @@ fn firewalld_needs_no_rules_by_hand() -> Result<()> {
     if !is_ours("publish::firewalls::firewalld_needs_no_rules_by_hand") {
         return Ok(());
     }
-    let site = Site::of(lab("firewalld", 1, true)?, "firewalld")?;
-    let host = site.lab.manager()?;
+    let lab = with_client(lab("firewalld", 1, true)?)?;
+    let host = lab.manager()?;
     HostSoftware::add_to(host)?;
     start_firewalld(host)?;
     host.restart(StopSignal::Term)?;
-    site.lab.wait_ready(0)?;
-    serve(&site)?;
+    lab.wait_ready(0)?;
+    serve(&lab)?;
     host.run(&["firewall-cmd", "--reload"])?;
-    works(&site).context("after a reload")?;
+    works(&lab).context("after a reload")?;
     host.run(&["sh", "-c", "kill $(pgrep -x firewalld); while pgrep -x firewalld; do sleep 0.1; done"])?;
     start_firewalld(host)?;
-    works(&site).context("after a restart")?;
-    no_rules_remain(&site, "firewall-cmd --get-active-zones")
+    works(&lab).context("after a restart")?;
+    no_rules_remain(&lab, "firewall-cmd --get-active-zones")
 }
 
 fn start_firewalld(host: &Engine) -> Result<()> {
@@ -102,45 +102,45 @@ fn ports_and_rules_return_after_a_restart_or_a_reboot() -> Result<()> {
     if !is_ours("publish::firewalls::ports_and_rules_return_after_a_restart_or_a_reboot") {
         return Ok(());
     }
-    let site = Site::without_answer("reboot")?;
-    serve(&site)?;
+    let lab = with_client(swarm("reboot")?)?;
+    serve(&lab)?;
     for (host, between) in [(1, "true"), (0, "true"), (1, POWER_CYCLE), (0, POWER_CYCLE)] {
-        let engine = site.lab.engine(host)?;
+        let engine = lab.engine(host)?;
         engine.stop(StopSignal::Term)?;
         engine.run(&["sh", "-c", between])?;
         engine.start()?;
         engine.wait()?;
-        site.lab.wait_ready(host)?;
-        works(&site).with_context(|| format!("{}: {between}", engine.name))?;
+        lab.wait_ready(host)?;
+        works(&lab).with_context(|| format!("{}: {between}", engine.name))?;
     }
     Ok(())
 }
 
-fn serve(site: &Site) -> Result<()> {
-    outside::serve(&site.lab.underlay.netns)?;
-    site.lab.network_create(NET, &["--opt", "publish"])?;
+fn serve(lab: &DockerLab) -> Result<()> {
+    outside::serve(&lab.underlay.netns)?;
+    lab.network_create(NET, &["--opt", "publish"])?;
     let options = ["--endpoint-mode", "vip", "--publish", "8080:80"];
-    site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
-    works(site)
+    lab.service_create("web", NET, &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
+    works(lab)
 }
 
-fn egress(site: &Site) -> Result<String> {
-    let task = site.lab.tasks("web")?.pop().context("there is no task")?;
-    fetch(site.lab.engine(task.host)?, &task.id, SERVER.parse()?, 80)
+fn egress(lab: &DockerLab) -> Result<String> {
+    let task = lab.tasks("web")?.pop().context("there is no task")?;
+    fetch(lab.engine(task.host)?, &task.id, SERVER.parse()?, 80)
 }
 
-fn works(site: &Site) -> Result<()> {
-    until("the task has egress", CONVERGE_TIMEOUT, || egress(site))?;
-    site.reached(8080)?;
-    site.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))
+fn works(lab: &DockerLab) -> Result<()> {
+    until("the task has egress", CONVERGE_TIMEOUT, || egress(lab))?;
+    wait_published(lab, 8080)?;
+    lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))
 }
 
-fn no_rules_remain(site: &Site, list: &str) -> Result<()> {
-    let host = site.lab.manager()?;
+fn no_rules_remain(lab: &DockerLab, list: &str) -> Result<()> {
+    let host = lab.manager()?;
     let has_ours = || anyhow::Ok(host.run(&["sh", "-c", list])?.contains("ov-"));
     ensure!(has_ours()?, "control: `{list}` lists no device of ours");
     host.docker(&["service", "rm", "web"])?;
-    site.lab.network_remove(NET)?;
+    lab.network_remove(NET)?;
     until("our rules are gone", CONVERGE_TIMEOUT, || {
         ensure!(!has_ours()?, "they are not");
         Ok(())

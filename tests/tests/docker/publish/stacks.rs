@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, Container, WEB},
+    docker::{CONVERGE_TIMEOUT, Container, DockerLab, WEB},
     figure, until,
 };
 use serde_json::{Map, Value, json};
@@ -13,10 +13,10 @@ use super::datagram;
 use crate::{
     cli::{is_ours, wait_reported},
     egress::client_address,
+    external::{CLIENT, ECHO_CLIENT, answering_swarm, external_client, wait_published, with_client},
     ipvs::runs_with_ipvs,
     requests::{Kind, Requests},
-    scenario::{NET, plugin},
-    site::{CLIENT, ECHO_CLIENT, Site},
+    scenario::{NET, plugin, swarm},
     vips::ANSWER,
 };
 
@@ -128,10 +128,10 @@ fn well_known_stacks_work_and_log_the_client() -> Result<()> {
     if !is_ours("publish::stacks::well_known_stacks_work_and_log_the_client") {
         return Ok(());
     }
-    let site = Site::up("stacks")?;
-    deploy_and_check(&site, &STACKS)?;
-    for engine in &site.lab.engines {
-        until("UDP", CONVERGE_TIMEOUT, || datagram(&site, engine))?;
+    let lab = answering_swarm("stacks")?;
+    deploy_and_check(&lab, &STACKS)?;
+    for engine in &lab.engines {
+        until("UDP", CONVERGE_TIMEOUT, || datagram(&lab, engine))?;
         wait_reported(engine, "problems", &[])?;
         wait_reported(engine, "notes", &[])?;
     }
@@ -144,14 +144,14 @@ fn the_proxy_stack_works_beside_the_routing_mesh() -> Result<()> {
     if !is_ours(NAME) || !runs_with_ipvs(NAME) {
         return Ok(());
     }
-    let site = Site::without_answer("beside")?;
-    let manager = site.lab.manager()?;
+    let lab = with_client(swarm("beside")?)?;
+    let manager = lab.manager()?;
     manager.docker(&["network", "create", "--driver", "overlay", "dockers"])?;
     let options = ["--endpoint-mode", "vip", "--publish", "8080:80"];
-    site.lab.service_create("meshed", "dockers", &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
-    deploy_and_check(&site, &STACKS[..1])?;
-    for engine in &site.lab.engines {
-        let request = || client_address(&site.client, engine.address, 8080);
+    lab.service_create("meshed", "dockers", &options, &[WEB, "sh", "-c", ECHO_CLIENT])?;
+    deploy_and_check(&lab, &STACKS[..1])?;
+    for engine in &lab.engines {
+        let request = || client_address(external_client(&lab), engine.address, 8080);
         let seen = until("the mesh responds", 2 * CONVERGE_TIMEOUT, request)?;
         ensure!(seen != CLIENT.to_string(), "control: the mesh hides the client");
         let rules = engine.run(&["iptables", "--wait", "-t", "nat", "--list-rules", "DOCKER-INGRESS"])?;
@@ -161,15 +161,13 @@ fn the_proxy_stack_works_beside_the_routing_mesh() -> Result<()> {
     Ok(())
 }
 
-fn deploy_and_check(site: &Site, stacks: &[(&str, &[Service])]) -> Result<()> {
+fn deploy_and_check(lab: &DockerLab, stacks: &[(&str, &[Service])]) -> Result<()> {
     for (stack, services) in stacks {
-        site.lab
-            .manager()?
-            .stack_deploy(stack, &stack_file(stack, services, &site.lab.driver).to_string())?;
+        lab.manager()?.stack_deploy(stack, &stack_file(stack, services, &lab.driver).to_string())?;
     }
     for (stack, services) in stacks {
         for service in *services {
-            check(site, stack, service).with_context(|| format!("{stack}_{}", service.name))?;
+            check(lab, stack, service).with_context(|| format!("{stack}_{}", service.name))?;
         }
     }
     Ok(())
@@ -205,10 +203,9 @@ fn definition(service: &Service) -> Value {
     })
 }
 
-fn check(site: &Site, stack: &str, service: &Service) -> Result<()> {
-    let tasks =
-        site.lab.wait_tasks(&format!("{stack}_{}", service.name), 1 + usize::from(service.is_global))?;
-    let exec = |task: &Container, words: &[&str]| site.lab.engine(task.host)?.exec(&task.id, words);
+fn check(lab: &DockerLab, stack: &str, service: &Service) -> Result<()> {
+    let tasks = lab.wait_tasks(&format!("{stack}_{}", service.name), 1 + usize::from(service.is_global))?;
+    let exec = |task: &Container, words: &[&str]| lab.engine(task.host)?.exec(&task.id, words);
     for (task, (name, port)) in
         tasks.iter().flat_map(|task| service.uses.iter().map(move |used| (task, used)))
     {
@@ -216,12 +213,9 @@ fn check(site: &Site, stack: &str, service: &Service) -> Result<()> {
         until(&url, 2 * CONVERGE_TIMEOUT, || exec(task, &["timeout", "2", "wget", "-qO-", &url]))?;
     }
     for (_, published) in service.ports.iter().filter(|(_, published)| *published != 0) {
-        site.reached(*published)?;
+        wait_published(lab, *published)?;
         let log = tasks.iter().map(|task| exec(task, &["cat", "/access.log"])).collect::<Result<String>>()?;
-        ensure!(
-            log.matches(&format!("{CLIENT} ")).count() >= site.lab.engines.len(),
-            "nginx has logged {log}"
-        );
+        ensure!(log.matches(&format!("{CLIENT} ")).count() >= lab.engines.len(), "nginx has logged {log}");
     }
     Ok(())
 }
@@ -231,8 +225,7 @@ fn no_request_fails_in_a_rolling_update_or_a_plugin_upgrade() -> Result<()> {
     if !is_ours("publish::stacks::no_request_fails_in_a_rolling_update_or_a_plugin_upgrade") {
         return Ok(());
     }
-    let (site, dir) = (Site::up("rolling")?, plugin().context("there is no plugin")?);
-    let lab = &site.lab;
+    let (lab, dir) = (&answering_swarm("rolling")?, plugin().context("there is no plugin")?);
     lab.network_create(NET, &["--opt", "publish"])?;
     lab.service_create(
         "web",
@@ -241,8 +234,8 @@ fn no_request_fails_in_a_rolling_update_or_a_plugin_upgrade() -> Result<()> {
         &[ANSWER],
     )?;
     let task = lab.wait_tasks("web", 2)?.pop().context("there is no task")?;
-    site.reached(80)?;
-    let client = Container { netns: site.client.path(), ..task };
+    wait_published(lab, 80)?;
+    let client = Container { netns: external_client(lab).path(), ..task };
     let start = |kind| lab.engines.iter().map(move |engine| (engine.address.into(), kind));
     let all = [Kind::Short, Kind::KeepAlive].into_iter().flat_map(start);
     let clients: Vec<_> = all.map(|(node, kind)| Requests::start(&client, node, kind, 2, 50)).collect();

@@ -10,15 +10,15 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, WEB, resolve},
+    docker::{CONVERGE_TIMEOUT, DockerLab, WEB, resolve},
     figure, inside, scaled, until,
 };
 
 use crate::{
     cli::{is_ours, rows},
     egress::client_address,
-    scenario::NET,
-    site::{ECHO_CLIENT, Site},
+    external::{ECHO_CLIENT, external_client, wait_published, wait_refused, with_client},
+    scenario::{NET, swarm},
 };
 
 /// Responds with the client's address at `$PORT`.
@@ -30,8 +30,8 @@ fn a_port_follows_the_tasks_that_run() -> Result<()> {
     if !is_ours("publish::updates::a_port_follows_the_tasks_that_run") {
         return Ok(());
     }
-    let site = Site::without_answer("updates")?;
-    site.lab.network_create(NET, &["--opt", "publish"])?;
+    let lab = with_client(swarm("updates")?)?;
+    lab.network_create(NET, &["--opt", "publish"])?;
     let options = [
         "--endpoint-mode=vip",
         "--replicas=2",
@@ -43,20 +43,20 @@ fn a_port_follows_the_tasks_that_run() -> Result<()> {
         "--health-cmd=sleep 2; [ -z \"$SICK\" ]",
         "--health-interval=1s",
     ];
-    site.lab.service_create("web", NET, &options, &[WEB, "sh", "-c", SERVER])?;
-    site.lab.wait_tasks("web", 2)?;
-    site.reached(8080)?;
+    lab.service_create("web", NET, &options, &[WEB, "sh", "-c", SERVER])?;
+    lab.wait_tasks("web", 2)?;
+    wait_published(&lab, 8080)?;
     let retarget = ["--publish-rm=80", "--publish-add=8080:81", "--env-add=PORT=81"];
-    let failed = update(&site, &[&retarget[..], &["--env-add=SICK=1"]].concat(), "rollback_completed")?;
+    let failed = update(&lab, &[&retarget[..], &["--env-add=SICK=1"]].concat(), "rollback_completed")?;
     ensure!(failed == 0, "{failed} requests fail in an update that is rolled back");
     // This one precedes the other by name, so it gets the default route.
-    site.lab.network_create("first", &["--opt", "publish"])?;
+    lab.network_create("first", &["--opt", "publish"])?;
     for options in [&retarget[..], &["--network-add=first"], &["--network-rm=first"]] {
-        let failed = update(&site, options, "completed")?;
+        let failed = update(&lab, options, "completed")?;
         figure("updates", &format!("requests that fail after {}", options[0]), failed);
         // The port and its backends do not change at the same instant.
-        ensure!(failed <= site.lab.engines.len(), "{failed} requests fail after {options:?}");
-        site.reached(8080)?;
+        ensure!(failed <= lab.engines.len(), "{failed} requests fail after {options:?}");
+        wait_published(&lab, 8080)?;
     }
     Ok(())
 }
@@ -66,8 +66,8 @@ fn a_removed_service_finishes_its_connections() -> Result<()> {
     if !is_ours("publish::updates::a_removed_service_finishes_its_connections") {
         return Ok(());
     }
-    let site = Site::without_answer("removed")?;
-    let (lab, manager) = (&site.lab, site.lab.manager()?);
+    let lab = &with_client(swarm("removed")?)?;
+    let manager = lab.manager()?;
     lab.network_create(NET, &["--opt", "publish"])?;
     // As PID 1, it ignores SIGTERM.
     let options = ["--endpoint-mode=vip", "--publish=8080:80", "--stop-grace-period=10m"];
@@ -77,8 +77,10 @@ fn a_removed_service_finishes_its_connections() -> Result<()> {
     let vip = until("it has a VIP", CONVERGE_TIMEOUT, || {
         resolve(&lab.engines, &client, "echo")?.pop_first().context("no")
     })?;
-    let external =
-        lab.engines.iter().map(|engine| (site.client.path(), SocketAddr::from((engine.address, 8080))));
+    let external = lab
+        .engines
+        .iter()
+        .map(|engine| (external_client(lab).path(), SocketAddr::from((engine.address, 8080))));
     let connect = |(netns, to): (PathBuf, SocketAddr)| {
         until("it echoes", CONVERGE_TIMEOUT, || {
             let stream = inside(&netns, || TcpStream::connect_timeout(&to, Duration::from_secs(1)))??;
@@ -90,10 +92,10 @@ fn a_removed_service_finishes_its_connections() -> Result<()> {
         .map(connect)
         .collect::<Result<Vec<_>>>()?;
     manager.docker(&["service", "rm", "echo"])?;
-    site.refused(8080)?;
+    wait_refused(lab, 8080)?;
     open.iter().try_for_each(echo)?;
     lab.service_create("next", NET, &options[..2], &[WEB, "sh", "-c", ECHO_CLIENT])?;
-    site.reached(8080).context("another service takes the port")?;
+    wait_published(lab, 8080).context("another service takes the port")?;
     lab.engine(server.host)?.docker(&["kill", &server.id])?;
     until("it is gone with its task", CONVERGE_TIMEOUT, || {
         let services = rows(manager, &["service", "list"])?;
@@ -107,8 +109,8 @@ fn a_large_range_does_not_delay_other_ports() -> Result<()> {
     if !is_ours("publish::updates::a_large_range_does_not_delay_other_ports") {
         return Ok(());
     }
-    let site = Site::without_answer("range")?;
-    let (lab, start) = (&site.lab, Instant::now());
+    let lab = &with_client(swarm("range")?)?;
+    let start = Instant::now();
     let count = || anyhow::Ok(rows(lab.manager()?, &["publish", "list"])?.len());
     lab.network_create(NET, &["--opt", "publish"])?;
     let range = ["--endpoint-mode=vip", "--replicas=0", "--publish=10000-10999:10000-10999/udp"];
@@ -120,7 +122,7 @@ fn a_large_range_does_not_delay_other_ports() -> Result<()> {
         &["--endpoint-mode=vip", "--publish=20000:80"],
         &[WEB, "sh", "-c", ECHO_CLIENT],
     )?;
-    site.reached(20000)?;
+    wait_published(lab, 20000)?;
     figure("range", "seconds until a port beside a range of 1000 responds", start.elapsed().as_secs());
     until("all are published", 4 * CONVERGE_TIMEOUT, || {
         let count = count()?;
@@ -138,15 +140,15 @@ fn echo(mut stream: &TcpStream) -> Result<()> {
 }
 
 /// Counts the requests that fail until an update has this state.
-fn update(site: &Site, options: &[&str], state: &str) -> Result<usize> {
-    site.lab.service_update("web", options)?;
+fn update(lab: &DockerLab, options: &[&str], state: &str) -> Result<usize> {
+    lab.service_update("web", options)?;
     let mut failed = 0;
     until(state, 2 * CONVERGE_TIMEOUT, || {
         let requests =
-            site.lab.engines.iter().map(|engine| client_address(&site.client, engine.address, 8080));
+            lab.engines.iter().map(|engine| client_address(external_client(lab), engine.address, 8080));
         failed += requests.filter(Result::is_err).count();
         thread::sleep(Duration::from_millis(300));
-        let now = site.lab.manager()?.docker(&[
+        let now = lab.manager()?.docker(&[
             "service",
             "inspect",
             "--format",

@@ -40,8 +40,7 @@ impl Network {
     /// Builds everything but the overlay. With `Event::LateRoutes`, the caller adds the routes.
     pub(super) fn new(name: &str, setup: Setup) -> Result<Self> {
         let fleet = Fleet::unstarted(name, 2);
-        let external = Netns::new(&format!("ovt-{name}-out"))?;
-        fleet.lab.underlay.attach(&external, "eth0", EXTERNAL.into(), 24, "out")?;
+        let external = fleet.lab.add_machine("out", &[EXTERNAL.into()])?;
         let mut this = Self { software: Vec::new(), external, fleet, setup, backend: OnceLock::new() };
         if setup.needs_software() {
             this.software = this.fleet.lab.hosts.iter().map(HostSoftware::start).collect::<Result<_>>()?;

@@ -5,7 +5,7 @@ use std::{fs, net::Ipv4Addr, time::Duration};
 use overlay_lab::{Capture, direct, over_v4, wait_for};
 use overlay_tests::{
     frames::{udp4, udp6},
-    support::{BLUE, Drops, RED, addresses, container, device_mac, mac, v4, v6, wait_for_capture},
+    support::{BLUE, Drops, RED, addresses, container, device_mac, mac, v4, v6},
 };
 
 use super::lab;
@@ -38,7 +38,6 @@ fn forged_direct_packets_are_dropped_and_counted() {
         udp4(genuine, v4(1), v4(2), 6008),
     ];
     lab.underlay.netns.inject("h2", &from_switch).expect("sent");
-    wait_for_capture();
 
     assert_eq!(at_host.fields("", &["udp.dstport"]).expect("tshark").len(), 7);
     assert_eq!(capture.fields("udp.srcport == 5555", &["udp.dstport"]).expect("tshark"), [["6008"]]);

@@ -13,7 +13,7 @@ use super::wait_direct;
 #[test]
 fn a_network_is_routed_directly_unless_that_is_unsafe() {
     let lab = LabBuilder::pair("dirset").gossip().start();
-    let overlay = |line: &str| run(lab.hosts[0].overlay().args(line.split(' ')));
+    let overlay = |line: &str| lab.hosts[0].cli(line);
     overlay("network update blue --routing auto").expect("updated");
     wait_direct(&lab);
     assert_connected(container(&lab, "a"), container(&lab, "b"));
