@@ -38,8 +38,8 @@ impl Upstream {
         Ok(Self { _process: process, log, _machine: None })
     }
 
-    /// Serves on the underlay, as the second resolver of a lab whose agents have not started. Nothing listens at
-    /// the first, 127.0.0.1.
+    /// Serves on the underlay, as the second resolver of a lab whose agents have not started. Nothing listens
+    /// at the first, 127.0.0.1.
     pub fn for_hosts(lab: &Lab) -> Result<Self> {
         let (resolver, dir) = (IpAddr::from([10, 88, 0, 53]), &lab.hosts[0].dir);
         fs::write(dir.join("resolv.conf"), format!("nameserver 127.0.0.1\r\nnameserver {resolver}\r\n"))?;

@@ -169,15 +169,7 @@ impl Flows {
             // A group's address names no endpoint.
             ends[1] = names.endpoint_behind(ifindex);
         }
-        let sockets =
-            packet.ips.zip(packet.ports).map(|(ips, ports)| [0, 1].map(|end| (ips[end], ports[end]).into()));
-        let vip = match (bound(&ends[0]), packet.protocol, sockets) {
-            _ if reason == Some(DropReason::NoBackend) => sockets.map(|[_, vip]| vip),
-            (Some(client), Protocol::Ip(number), Some(sockets)) if event.has(Event::POLICY) => {
-                table.and_then(|table| table.vip(client, number, sockets))
-            }
-            _ => None,
-        };
+        let vip = vip(&packet, event, bound(&ends[0]), table);
         let key = Key {
             vni,
             protocol: packet.protocol,
@@ -288,6 +280,23 @@ fn request(found: &PacketEvent, vxlan_port: Option<u16>) -> Option<Packet> {
         return None;
     }
     Some(if event.has(Event::REPLY) { packet.reversed() } else { packet })
+}
+
+/// The VIP that a packet was addressed to. `client` is the client's port, if that is on this node.
+fn vip(
+    packet: &Packet,
+    event: Event,
+    client: Option<Ifindex>,
+    table: Option<&ConnectionTable>,
+) -> Option<SocketAddr> {
+    let (ips, ports) = packet.ips.zip(packet.ports)?;
+    let sockets = [0, 1].map(|end| SocketAddr::new(ips[end], ports[end]));
+    let (_, reason) = verdict(event);
+    if reason == Some(DropReason::NoBackend) {
+        return Some(sockets[1]);
+    }
+    let Protocol::Ip(number) = packet.protocol else { return None };
+    if event.has(Event::POLICY) { table?.vip(client?, number, sockets) } else { None }
 }
 
 fn verdict(event: Event) -> (FlowVerdict, Option<DropReason>) {

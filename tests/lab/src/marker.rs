@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 impl Netns {
     /// Returns once the frames that are in flight in any namespace have arrived or were dropped.
     ///
-    /// Veths and loopback devices share one queue for each CPU, the backlog. So a marker over loopback arrives
+    /// Veths and loopback devices share one queue for each CPU, the backlog. So a loopback marker arrives
     /// after every earlier frame has made a hop, even where the path under test drops everything. It does not
     /// wait for WireGuard, a qdisc or a process.
     pub fn await_marker(&self) -> Result<()> {

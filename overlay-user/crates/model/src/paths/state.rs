@@ -64,14 +64,14 @@ impl Declared {
 }
 
 macro_rules! state_files {
-    ($($id:ident, $name:literal, $owner:ident, $kind:ident, $content:literal, $loss:literal, $fix:expr;)+) => {
+    ($($id:ident, $name:literal, $owner:ident, $kind:ident, $text:literal, $loss:literal, $fix:expr;)+) => {
         $(
-            #[doc = $content]
+            #[doc = $text]
             pub const $id: Declared = Declared {
                 name: $name,
                 owner: Owner::$owner,
                 durability: Durability::$kind,
-                content: $content,
+                content: $text,
                 loss: $loss,
                 remedy: $fix,
             };
