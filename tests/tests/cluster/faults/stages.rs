@@ -85,6 +85,18 @@ fn explain_says_that_a_network_has_no_dns() {
     assert!(!ask(&fleet, "web 10.1.200.2 5432", "reached", "").to_string().contains("DNS"));
 }
 
+/// The host has no route to a resolver, so no query leaves the lab.
+#[test]
+fn explain_prints_why_the_dns_server_refuses_a_lookup() {
+    let (mut fleet, _db) = lab("refuses");
+    apply(&mut fleet, "h1: overlay policy add p --network blue --for endpoint:web --deny-to 'any 53/udp'");
+    apply(&mut fleet, "h1: overlay network update blue --dns --egress");
+    let ((_process, file), probe) = (start_process(&fleet), "web www.example.test 80");
+    fs::write(file, "nameserver 10.1.0.254\n").expect("written");
+    expect(&fleet, TO_DB, "reached", "by DNS");
+    expect(&fleet, probe, "not_resolved", "policy p denies 53/udp");
+}
+
 #[test]
 fn explain_resolves_a_name_as_the_container_does() {
     in_each_lab("resolves", lab, |fleet| {
