@@ -63,11 +63,11 @@ impl Handle {
         Arc::clone(&self.agent.lock().await.engine)
     }
 
-    /// Locks the agent once no table entry waits for programs.
-    async fn lock_when_loaded(&self) -> MutexGuard<'_, Agent> {
+    /// Locks the agent once the programs are loaded that a request waits for.
+    async fn lock_when_loaded(&self, is_waiting: impl Fn(&Agent) -> bool) -> MutexGuard<'_, Agent> {
         loop {
             let agent = self.agent.lock().await;
-            if !agent.reconciler.is_waiting() {
+            if !is_waiting(&agent) {
                 return agent;
             }
             drop(agent);
@@ -140,7 +140,7 @@ impl Control for Handle {
         store.apply(edit.clone(), options).await?;
         self.apply_changes().await?;
         if !was_waiting {
-            drop(timeout(LOAD_TIMEOUT, self.lock_when_loaded()).await);
+            drop(timeout(LOAD_TIMEOUT, self.lock_when_loaded(|agent| agent.reconciler.is_waiting())).await);
         }
         let mut edited = self.edited(edit).await?;
         if let (Some(before), Edited::Network(info)) = (before, &mut edited) {

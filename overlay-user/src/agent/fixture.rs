@@ -13,7 +13,7 @@ use overlay_model::{
 
 use super::health::Health;
 
-const CLUSTER: &str = r#"
+pub(super) const CLUSTER: &str = r#"
 [[node]]
 name = "h1"
 vtep = "10.88.0.1"

@@ -87,6 +87,10 @@ impl<D: Datapath + ?Sized> Reconciler<D> {
     /// Reads the datapath back and repairs it. Large tables are read and recomputed only once per
     /// `FULL_AUDIT_INTERVAL`.
     pub(super) fn audit(&mut self, desired: impl FnOnce() -> Option<Tables>) -> Result<(), DatapathError> {
+        // A step that waits may be half written, which is no change by another process.
+        if self.is_waiting {
+            return Ok(());
+        }
         let result = self.repair(desired);
         if result.is_err() {
             self.record(&result);

@@ -1,16 +1,18 @@
 //! Tests of the whole agent. They need no kernel, and no privileges.
 
 mod cluster;
+mod endpoints;
 mod histories;
 mod host;
 mod node;
+mod refused_edits;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use overlay_api::{server::Control as _, types::Notes};
 use overlay_model::problem::{Problem, ProblemCode};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use self::{
     cluster::{Aspect, Choices},
@@ -36,9 +38,11 @@ async fn a_change_that_waits_for_programs_delays_no_other_and_is_reported() {
     sleep(Duration::from_secs(10)).await;
     node.run(&[ADD_POLICY, Step::Audit]).await;
     assert!(is_restricted(&node));
+    timeout(Duration::from_secs(1), node.attach(1)).await.expect("its network has no DNS");
     assert_eq!((node.status().await.waiting_ms, node.problems().await), (10_000, vec![]));
     sleep(Duration::from_millis(1)).await;
     assert_eq!(node.problems().await, ["falling_behind"]);
+    timeout(Duration::from_secs(1), node.attach(2)).await.expect_err("its first query would be lost");
     node.run(&[Step::Loading(false)]).await;
     assert_eq!((node.status().await.waiting_ms, node.problems().await), (0, vec![]));
 }

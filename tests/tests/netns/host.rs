@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use overlay_lab::{Endpoint, Host, Lab, Netns, run, wait_for};
 use overlay_tests::{
     LabBuilder,
-    support::{BLUE, RED, addresses, assert_connected, container, endpoint, links},
+    support::{BLUE, RED, addresses, assert_connected, container, endpoint},
 };
 
 /// Two hosts with one blue container each, and a declared endpoint for each host.
@@ -129,30 +129,6 @@ fn every_host_joins_a_network_with_the_host_option() {
     lab.cluster.networks[0].options.clear();
     lab.write_cluster().expect("written");
     wait_for("no interface", Duration::from_secs(5), || own_addresses(&lab.hosts[0], 42).is_empty());
-}
-
-#[test]
-fn host_interface_that_a_stopped_agent_left_unfinished_is_replaced() {
-    let mut lab = LabBuilder::new("hosthalf", 1).network_options(BLUE, "host = true\n").start();
-    wait_all_hosts_joined(&lab, 42);
-    let host = &mut lab.hosts[0];
-    let link = |host: &Host| links(&host.netns)["ov-42"].clone();
-    let port = link(host)["link"].as_str().expect("the other end").to_owned();
-    // The agent sets the interface up, then its port, and then saves the binding.
-    for down in [&["ov-42", &port][..], &[&port], &["ov-42"], &[]] {
-        let index = link(host)["ifindex"].clone();
-        host.stop_agent().expect("stopped");
-        for device in down {
-            host.netns.ip(&format!("link set {device} down")).expect("set");
-        }
-        host.remove_state_file("bindings.json").expect("removed");
-        host.start_agent().expect("started");
-        wait_for(&format!("the interface, with {down:?} down"), Duration::from_secs(10), || {
-            let is_bound = endpoint(host, "host-h1")["state"] == "ready";
-            is_bound && own_addresses(host, 42).len() == 2
-        });
-        assert_eq!(link(host)["ifindex"] == index, down.is_empty(), "{down:?}");
-    }
 }
 
 #[test]

@@ -40,17 +40,6 @@ fn removed_container_leaves_no_state_and_can_be_added_again() {
 }
 
 #[test]
-fn container_removed_while_the_agent_is_down_is_detected_at_startup() {
-    let mut lab = pair("gone2");
-    lab.hosts[0].kill_agent().expect("killed");
-    drop(lab.containers.remove(0));
-    wait_for("the kernel to remove the veth", LIMIT, || veths(&lab.hosts[0].netns).is_empty());
-    lab.hosts[0].start_agent().expect("started");
-    assert_eq!(endpoint(&lab.hosts[0], "a")["state"], "unbound");
-    assert_eq!(installed(&lab), [0; 3]);
-}
-
-#[test]
 fn an_endpoint_is_ready_when_add_returns_and_gone_when_delete_does() {
     let lab = pair("ready");
     let (a, b) = (container(&lab, "a"), container(&lab, "b"));

@@ -44,7 +44,6 @@ mod pairs;
 mod policy;
 mod publish;
 mod refusals;
-mod refused_edits;
 mod restart;
 mod reuse;
 mod rogue;

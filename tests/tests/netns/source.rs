@@ -5,7 +5,7 @@ use std::time::Duration;
 use overlay_lab::{Host, Lab, output_within, wait_for};
 use overlay_tests::{
     LabBuilder,
-    support::{BLUE, addresses, assert_connected, container, dump, endpoint, links, pair, v4},
+    support::{BLUE, addresses, assert_connected, container, dump, endpoint, links, pair},
 };
 use serde_json::Value;
 
@@ -104,45 +104,5 @@ fn an_endpoint_moves_by_an_edit() {
     assert_eq!(dump(&lab.hosts[0], "fdb").iter().filter(remote).count(), 2);
     for other in ["a", "b"] {
         assert_connected(container(&lab, other), container(&lab, "m"));
-    }
-}
-
-#[test]
-fn an_endpoint_removed_from_the_file_loses_its_interface() {
-    let mut lab = pair("removed");
-    let removed = lab.cluster.endpoints.remove(0);
-    lab.write_cluster().expect("written");
-    wait_for("its interface removed", LIMIT, || !links(&container(&lab, "a").netns).contains_key("eth0"));
-    let listed = lab.hosts[0].query(&["endpoint", "list"]).expect("endpoints");
-    assert_eq!(listed.as_array().map(Vec::len), Some(1), "{listed}");
-    wait_for("removed on the other host", LIMIT, || {
-        dump(&lab.hosts[1], "neigh").iter().all(|row| row["ip"] != v4(1).to_string())
-    });
-    let state = lab.hosts[0].status().expect("status")["state"].clone();
-    assert_eq!(state, "healthy");
-    lab.cluster.endpoints.insert(0, removed);
-    lab.write_cluster().expect("written");
-    wait_for("declared again", LIMIT, || {
-        lab.hosts[0]
-            .query(&["endpoint", "list"])
-            .is_ok_and(|list| list.as_array().is_some_and(|list| list.len() == 2))
-    });
-    lab.bind(container(&lab, "a")).expect("bound again");
-    wait_for("known on the other host", LIMIT, || container(&lab, "b").netns.ping(v4(1).into()));
-    assert_connected(container(&lab, "a"), container(&lab, "b"));
-}
-
-#[test]
-fn an_emptied_file_removes_nothing() {
-    let lab = pair("emptied");
-    let (a, b) = (container(&lab, "a"), container(&lab, "b"));
-    for text in ["", "# nothing left\n"] {
-        lab.write_cluster_text(text).expect("written");
-        wait_source(&lab, false);
-        assert_eq!(status(&lab.hosts[0]).0, Some(1), "degraded");
-        assert_connected(a, b);
-        lab.write_cluster().expect("back");
-        wait_source(&lab, true);
-        assert_connected(a, b);
     }
 }

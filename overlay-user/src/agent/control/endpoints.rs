@@ -87,7 +87,9 @@ impl Handle {
         drop(agent);
         let created = creation.await;
         let port = self.agent.lock().await.finish_attach(id, add, spec, created).await?;
-        self.lock_when_loaded().await.check_attached(id, port).await
+        let mut agent =
+            self.lock_when_loaded(|agent| agent.reconciler.is_waiting_for(id, &agent.state)).await;
+        agent.check_attached(id, port).await
     }
 
     /// Unbinds a container and deletes its endpoint.

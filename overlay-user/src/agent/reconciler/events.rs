@@ -4,8 +4,9 @@ use overlay_model::{
     cluster::EndpointId,
     datapath::{Datapath, DatapathError},
     tables::{
-        Tables,
+        Program, Tables,
         event::Event,
+        plan,
         state::{State, Touched},
     },
 };
@@ -27,6 +28,21 @@ impl<D: Datapath + ?Sized> Reconciler<D> {
             (Some(before), Some(after)) => self.sync_part(&before, &after),
             _ => state.tables().map_or(Ok(()), |desired| self.sync(&desired)),
         }
+    }
+
+    /// Whether an entry or a program that a local endpoint needs is still waiting for a load.
+    pub(in crate::agent) fn is_waiting_for(&self, id: &EndpointId, state: &State) -> bool {
+        if !self.is_waiting {
+            return false;
+        }
+        let own = state
+            .touched(&Event::PortDown { id: id.clone() })
+            .and_then(|touched| state.partial_tables(&touched));
+        let (Some(own), Ok(network)) = (own, state.network(id.network())) else { return true };
+        let lacks = |program| !self.installed.hooks.iter().any(|hook| hook.program == program);
+        network.dns && lacks(Program::FromDns)
+            || network.encrypted && lacks(Program::FromWireguard)
+            || !plan::diff(&own, &self.installed.restricted_to(&[&own])).is_empty()
     }
 
     /// What must be written for an event; `None` for all tables, as when they are staged.

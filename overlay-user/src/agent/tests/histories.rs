@@ -40,6 +40,7 @@ fn histories() -> impl Strategy<Value = History> {
         1 => (0..NETWORKS).prop_map(Step::DeleteInterface),
         4 => prop_oneof![0..8_u8, 0..48_u8].prop_map(Step::Fail),
         1 => any::<bool>().prop_map(Step::Loading),
+        1 => Just(Step::DetachHost),
         5 => select(&[Step::FlushRuleset, Step::Audit, Step::Kill, Step::Start, Step::Start][..]),
     ];
     (btree_map(select(Aspect::all()), 0..VALUES, 0..14), prop::bool::weighted(0.6), vec(step, 1..20))

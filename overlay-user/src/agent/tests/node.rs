@@ -61,6 +61,8 @@ pub(super) enum Step {
     UnderlayMtu(u32),
     /// An administrator deletes the host's interface in a network.
     DeleteInterface(u8),
+    /// An administrator deletes the endpoint of that interface.
+    DetachHost,
     FlushRuleset,
     /// One host call fails, after this many have succeeded.
     Fail(u8),
@@ -97,7 +99,7 @@ struct Running {
 
 pub(super) struct Node {
     pub(super) host: FakeHost,
-    dir: TempDir,
+    pub(super) dir: TempDir,
     key: PublicKey,
     choices: Choices,
     cluster: Cluster,
@@ -176,25 +178,15 @@ impl Node {
             Step::Change(aspect, value) => {
                 self.choices.0.insert(aspect, value);
                 let before = std::mem::replace(&mut self.cluster, self.choices.cluster(self.key));
-                if let Some(Running { agent, .. }) = &self.running {
-                    agent.lock().await.cluster_changed(Some(cluster::event(&before, &self.cluster))).await;
-                }
+                self.send(cluster::event(&before, &self.cluster)).await;
             }
             Step::Attach(n) => {
                 // The request would wait for them.
                 self.finish_loading().await;
-                let (network, name) = (format!("n{}", n % NETWORKS), Some(format!("c{n}")));
-                let add = EndpointAdd {
-                    network,
-                    name,
-                    netns: format!("/c{n}"),
-                    ifname: "eth0".into(),
-                    ..EndpointAdd::default()
-                };
-                self.request(async |api| api.endpoint_add(add, NamespaceFds::own().expect("opened")).await)
-                    .await;
+                self.attach(n).await;
             }
             Step::Detach(n) => self.request(async |api| api.endpoint_delete(format!("c{n}")).await).await,
+            Step::DetachHost => self.request(async |api| api.endpoint_delete("host-h1".into()).await).await,
             Step::HostPort(n, port) => {
                 let ports = port.map(|port| PortPublish {
                     protocol: "tcp".into(),
@@ -252,6 +244,25 @@ impl Node {
         agent.start(Some(Event::Cluster(self.cluster.clone()))).await?;
         let agent = Arc::new(Mutex::new(agent));
         Ok(Running { api: Handle::new(Arc::clone(&agent), &paths.run_dir, Heartbeat::new()), agent })
+    }
+
+    pub(super) async fn attach(&self, n: u8) {
+        let (network, name) = (format!("n{}", n % NETWORKS), Some(format!("c{n}")));
+        let add = EndpointAdd {
+            network,
+            name,
+            netns: format!("/c{n}"),
+            ifname: "eth0".into(),
+            ..EndpointAdd::default()
+        };
+        self.request(async |api| api.endpoint_add(add, NamespaceFds::own().expect("opened")).await).await;
+    }
+
+    /// Delivers an event of the engine.
+    pub(super) async fn send(&self, event: Event) {
+        if let Some(Running { agent, .. }) = &self.running {
+            agent.lock().await.cluster_changed(Some(event)).await;
+        }
     }
 
     /// Sends a request, which the agent may refuse.

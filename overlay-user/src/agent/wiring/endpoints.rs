@@ -19,7 +19,10 @@ use overlay_model::{
 
 use super::{Agent, Update};
 use crate::{
-    agent::{endpoints::host, firewall::ports},
+    agent::{
+        endpoints::{Binding, host},
+        firewall::ports,
+    },
     engine::{LocalAllocator, request},
 };
 
@@ -142,6 +145,10 @@ impl Agent {
     }
 
     pub(super) async fn remove_device(&mut self, id: &EndpointId, ifindex: Ifindex) -> Result<(), VethError> {
+        // Routes in all tables use the host's own endpoints as next hops.
+        if self.endpoints.bindings().get(id).is_some_and(Binding::is_host) {
+            self.notify(Update::Node);
+        }
         let result =
             self.endpoints.remove(id, ifindex, &mut self.state, &mut self.reconciler, &*self.host).await;
         self.device_removed(id);

@@ -23,7 +23,9 @@ impl Part for Tables {
     }
 
     async fn sync(&self, agent: &mut Agent) {
-        finish_load(agent);
+        if let Some(bpf) = agent.reconciler.datapath.bpf_mut() {
+            bpf.finish_load();
+        }
         if let Some(desired) = agent.state.tables() {
             let _retried_by_audit = agent.reconciler.sync(&desired);
         }
@@ -31,18 +33,15 @@ impl Part for Tables {
     }
 
     async fn audit(&self, agent: &mut Agent) {
-        finish_load(agent);
+        // A loader that has crashed sends no update.
+        if agent.reconciler.is_waiting() {
+            self.sync(agent).await;
+        }
         let _kept_for_status = agent.reconciler.audit(|| agent.state.tables());
         agent.sync_recording();
     }
 
     fn is_behind(&self, agent: &Agent) -> bool {
         !agent.reconciler.is_current()
-    }
-}
-
-fn finish_load(agent: &mut Agent) {
-    if let Some(bpf) = agent.reconciler.datapath.bpf_mut() {
-        bpf.finish_load();
     }
 }
