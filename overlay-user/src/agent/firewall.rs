@@ -131,11 +131,11 @@ impl Firewall {
     pub(super) fn check_forwarded(&mut self, health: &mut Health) {
         let rules = self.applied.as_ref().filter(|rules| !rules.interfaces.is_empty());
         // `ensure` reports a table that cannot be read.
-        let mut counters = rules.and_then(|rules| self.kernel.forward_stats(rules).ok()).unwrap_or_default();
-        counters.retain(|stats| !rules.is_some_and(|rules| is_intended(stats, rules, &*self.kernel)));
+        let counters = rules.and_then(|rules| self.kernel.forward_stats(rules).ok()).unwrap_or_default();
         let generation = rules.and_then(|_| self.kernel.generation().ok().flatten());
         self.monitor
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
+        self.monitor.excuse(|traffic| rules.is_some_and(|rules| is_intended(traffic, rules, &*self.kernel)));
         health.update(ProblemCode::EgressBlocked, self.monitor.problem(firewall::other_firewalls));
     }
 

@@ -20,7 +20,7 @@ mod status;
 mod tables;
 mod underlay;
 
-use std::{env, sync::Arc};
+use std::{env, path::PathBuf, sync::Arc};
 
 use anyhow::Context as _;
 use overlay_bpf::{Bpf, OpenOptions};
@@ -86,6 +86,7 @@ pub(super) struct Agent {
     host_routes: HostRoutes,
     hostname: Hostname,
     recovery: Recovery,
+    state_dir: PathBuf,
     /// Why the ports in the labels of local containers are not published.
     pub(super) label_ports: Vec<Problem>,
 }
@@ -139,6 +140,7 @@ impl Agent {
             direct: DirectRouting::default(),
             host_routes: HostRoutes::default(),
             hostname: Hostname::new(config),
+            state_dir: paths.state_dir.clone(),
             recovery: Recovery::new(capabilities.stores_endpoints),
             label_ports: Vec::new(),
             state,

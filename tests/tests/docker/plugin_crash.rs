@@ -22,7 +22,7 @@ fn a_network_that_the_driver_has_lost_is_named_until_its_containers_stop() -> Re
     let worker = lab.engine(1)?;
     let wait_named = |engine, expected: bool| {
         until(&format!("the network is named: {expected}"), CONVERGE_TIMEOUT, || {
-            let reported = status_field(engine, "problems")? + &status_field(engine, "notes")?;
+            let reported = status_field(engine, "problems")?;
             ensure!(reported.contains("state_lost") == expected, "status reports {reported}");
             Ok(())
         })

@@ -4,6 +4,7 @@
 
 mod address_gaps;
 mod addresses;
+mod allowlists;
 mod autoconf;
 mod differential;
 mod firewalls;

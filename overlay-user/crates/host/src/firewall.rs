@@ -32,6 +32,7 @@ mod mesh;
 mod nat;
 mod others;
 mod rule;
+mod selective;
 mod standby;
 pub mod trace;
 mod transit;
@@ -52,6 +53,7 @@ pub use self::{
     legacy::Legacy,
     mesh::RestrictedPort,
     others::{OtherFirewall, drops_input, other_firewalls},
+    selective::filters_selectively,
     standby::Standby,
     transit::{NoTransit, sync_transit_rules},
     watch::RulesetWatch,

@@ -22,7 +22,7 @@ use tokio::{
 /// The most traces at a time.
 const MAX_TRACES: usize = 4;
 /// How long the process may take for a report.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The running traces, by ID.
 pub(super) struct Traces {

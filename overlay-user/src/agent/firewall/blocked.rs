@@ -3,8 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use super::forwarding::uplink;
 use crate::agent::edge::Netfilter;
-use overlay_host::firewall::{ForwardRules, ForwardStats, OtherFirewall, Rules, Traffic, other_firewalls};
+use overlay_host::firewall::{
+    ForwardRules, ForwardStats, OtherFirewall, Rules, Traffic, filters_selectively, other_firewalls,
+};
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::list;
 
@@ -37,6 +40,11 @@ impl ForwardMonitor {
         self.counters = counters;
     }
 
+    /// Forgets the drops that are intended.
+    pub(super) fn excuse(&mut self, is_intended: impl Fn(Traffic) -> bool) {
+        self.blocked.retain(|traffic| !is_intended(*traffic));
+    }
+
     /// The problem, if any traffic is blocked. `firewalls` identifies the firewalls for IPv4, or else for IPv6.
     pub(super) fn problem(&self, firewalls: impl FnOnce(bool) -> BTreeSet<OtherFirewall>) -> Option<Problem> {
         let (Traffic::Egress(first) | Traffic::Published(first)) = self.blocked.first()?;
@@ -57,13 +65,17 @@ impl ForwardMonitor {
     }
 }
 
-/// Whether connections were dropped although all firewalls have our accept rules, as by an allowlist in `DOCKER-USER`.
-pub(super) fn is_intended(stats: &ForwardStats, rules: &Rules, kernel: &dyn Netfilter) -> bool {
-    let (Traffic::Egress(subnet) | Traffic::Published(subnet)) = stats.traffic;
-    let mut interfaces = rules.interfaces.iter().filter(|iface| iface.subnets.contains(&subnet));
-    stats.attempted > stats.forwarded
-        && interfaces.any(|iface| iface.forward_rules == ForwardRules::LikeDocker)
-        && other_firewalls(subnet.addr().is_ipv4()).iter().all(|firewall| kernel.has_opened(firewall))
+/// Whether the administrator's rules drop only some of this traffic, or drop it although all firewalls have our accept rules.
+pub(super) fn is_intended(traffic: Traffic, rules: &Rules, kernel: &dyn Netfilter) -> bool {
+    let (Traffic::Egress(subnet) | Traffic::Published(subnet)) = traffic;
+    let Some(iface) = rules.interfaces.iter().find(|iface| iface.subnets.contains(&subnet)) else {
+        return false;
+    };
+    let is_opened = iface.forward_rules == ForwardRules::LikeDocker
+        && other_firewalls(subnet.addr().is_ipv4()).iter().all(|firewall| kernel.has_opened(firewall));
+    is_opened
+        || matches!(traffic, Traffic::Egress(_))
+            && filters_selectively(subnet, &iface.device, uplink().as_deref()).unwrap_or(false)
 }
 
 /// The commands that make a firewall forward our traffic. Our own table still admits only published ports.

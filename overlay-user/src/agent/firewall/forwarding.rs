@@ -147,7 +147,7 @@ fn device_problem(kernel: &dyn Netfilter, rules: &Rules, forwards_v4: bool) -> O
 }
 
 /// The device of the preferred default route. `/proc/net/route` lists the routes to 0.0.0.0 first, and may be huge.
-fn uplink() -> Option<String> {
+pub(super) fn uplink() -> Option<String> {
     let routes = BufReader::new(File::open("/proc/thread-self/net/route").ok()?);
     for line in routes.lines().skip(1) {
         match line.ok()?.split_whitespace().collect::<Vec<_>>()[..] {

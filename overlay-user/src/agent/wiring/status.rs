@@ -7,7 +7,10 @@ use overlay_api::{
     types::{self, Counts, Health, NodeInfo, Program, SourceStatus, Status, StatusNode},
 };
 use overlay_bpf::{ABI_VERSION, Bpf};
-use overlay_model::problem::{Problem, ProblemCode, Setup, Severity};
+use overlay_model::{
+    paths::state::losses,
+    problem::{Problem, ProblemCode, Setup, Severity},
+};
 
 use super::Agent;
 use crate::{
@@ -112,6 +115,7 @@ impl Agent {
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.state.problems();
         problems.extend(self.engine.problems());
+        problems.extend(losses(&self.state_dir));
         problems.extend_from_slice(self.health.problems());
         problems.extend(self.health.notes().iter().filter_map(as_problem));
         problems.extend(self.reconciler.error().map(|error| Problem::new(ProblemCode::Datapath, error)));

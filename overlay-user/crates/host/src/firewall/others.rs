@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Attributes of a chain (`enum nft_chain_attributes`), and the number of its hook.
-const NAME: u16 = 3;
+pub(super) const NAME: u16 = 3;
 const HOOK: u16 = 4;
 const HOOK_NUMBER: u16 = 1;
 /// `NF_INET_FORWARD`.
@@ -62,10 +62,7 @@ pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
     for (family, keyword) in [(family, keyword), (NetfilterProtoFamily::Inet, "inet")] {
         let chains = batch::chains(family).unwrap_or_default();
         let has = |wanted: [&str; 2]| chains.iter().any(|chain| wanted.contains(&chain.text(NAME)));
-        let is_forward = |chain: &&Attributes| {
-            chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(FORWARD))
-        };
-        for chain in chains.iter().filter(is_forward) {
+        for chain in chains.iter().filter(|chain| is_forward(chain)) {
             let (table, name) = (chain.text(batch::CHAIN_TABLE), chain.text(NAME));
             let has_rules = || ChainId { family, table, name }.rules().is_ok_and(|rules| !rules.is_empty());
             found.extend(match (keyword, table) {
@@ -87,4 +84,8 @@ pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
     }
     found.extend(Legacy::of(is_v4).has_filter().then_some(OtherFirewall::IptablesLegacy));
     found
+}
+
+pub(super) fn is_forward(chain: &Attributes) -> bool {
+    chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(FORWARD))
 }

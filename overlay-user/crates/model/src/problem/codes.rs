@@ -218,7 +218,7 @@ problem_codes! {
         "an endpoint with a policy was rebuilt from the kernel's tables without its name and labels, so it is isolated",
         "restart the container, or delete the endpoint and add it again with its name and labels";
     ServiceRefused, "service_refused", Degraded,
-        "a service conflicts with another object; the Docker plugin reports this as a note",
+        "a service conflicts with another object",
         "delete the conflicting object, or the service";
     RouteRefused, "route_refused", Degraded,
         "a route between two networks cannot take effect",
