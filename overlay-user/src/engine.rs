@@ -106,6 +106,11 @@ pub(crate) trait Engine: Send + Sync {
         None
     }
 
+    /// Whether it started without a record of the services' former backends, as it also does on a new node.
+    fn lacks_former_backends(&self) -> bool {
+        false
+    }
+
     // Endpoints.
 
     /// How a new container gets its endpoint.

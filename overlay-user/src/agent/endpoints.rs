@@ -24,7 +24,7 @@ use overlay_model::{
     datapath::Datapath,
     problem::ProblemCode,
     tables::{
-        Ifindex,
+        Ifindex, Tables,
         event::{Event, PortPeer},
         state::State,
     },
@@ -95,6 +95,7 @@ impl Endpoints {
     pub(super) async fn restore(
         &mut self,
         state: &mut State,
+        installed: &Tables,
         host: &dyn HostNetwork,
     ) -> Result<(), RtnlError> {
         let links = host.links().await?;
@@ -130,6 +131,10 @@ impl Endpoints {
             tracing::warn!(endpoint = %id, "its interface exists, but its namespace is no longer known");
             // A container's end is here, but down, until its container engine moves it.
             let host_end = end.filter(|end| end.up);
+            // A binding is saved before its port is installed, so this is no interrupted attachment.
+            if host_end.is_none() && installed.ports.contains_key(&link.ifindex) {
+                self.bindings.mark_lost_if_missing();
+            }
             self.rebind(&id, link, host_end, state);
             adopt(state, id, link, host_end.is_some());
         }

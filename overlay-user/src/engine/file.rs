@@ -39,7 +39,8 @@ impl Launcher for FileLauncher {
 
     async fn start(&mut self, paths: &Paths, config: &Config, _: LocalNode) -> anyhow::Result<Started> {
         let source = self.0.take().unwrap_or_else(|| source(config));
-        Ok((Arc::new(FileEngine), Box::new(FileEvents::new(source, paths)?)))
+        let events = FileEvents::new(source, paths)?;
+        Ok((Arc::new(FileEngine { lacks_former_backends: events.backends.was_missing }), Box::new(events)))
     }
 
     async fn snapshot(&self, paths: &Paths, config: &Config) -> anyhow::Result<Event> {
@@ -83,11 +84,17 @@ impl Events for FileEvents {
     }
 }
 
-struct FileEngine;
+struct FileEngine {
+    lacks_former_backends: bool,
+}
 
 impl Engine for FileEngine {
     fn name(&self) -> &'static str {
         config::Engine::File.name()
+    }
+
+    fn lacks_former_backends(&self) -> bool {
+        self.lacks_former_backends
     }
 
     fn refuse_edit(&self, edit: Edit, cluster: Option<&Cluster>) -> ApiError {

@@ -54,6 +54,15 @@ fn lose_state(fleet: &Fleet, host: usize) {
     }
 }
 
+/// Checks that `status` names the lost bindings, and deletes the marker as the remedy says.
+fn acknowledge_loss(fleet: &Fleet, host: usize) {
+    let problems = fleet.status(host).problems;
+    let lost = problems.iter().find(|problem| problem.code == "state_lost").expect("the loss is reported");
+    let marker = BINDINGS.at(&fleet.lab.hosts[host].state_dir()).loss_marker();
+    assert!(lost.fix.ends_with(&format!("delete {}", marker.display())), "{lost:?}");
+    fs::remove_file(marker).expect("removed");
+}
+
 /// The indices of a host's ports, which change if a device is created again.
 fn devices(fleet: &Fleet, host: usize) -> Vec<Value> {
     veths(&fleet.lab.hosts[host].netns).into_values().map(|link| link["ifindex"].clone()).collect()
@@ -85,6 +94,7 @@ fn containers_keep_their_traffic_when_state_files_are_lost() {
     fleet.lab.hosts[1].start_agent().expect("started");
     assert_eq!(endpoint(&fleet.lab.hosts[1], "b")["state"], "ready", "restored from the peer");
     assert_eq!(host_address(&fleet, 1), own);
+    acknowledge_loss(&fleet, 1);
     wait_healthy(&fleet);
     let report = load.stop().expect("counted");
     report.assert_clean();
@@ -113,6 +123,7 @@ fn endpoints_are_recovered_from_the_kernel_when_no_node_has_them() {
     // The second host remembers the network, but cannot relay the records of a generation that it never heard from.
     fleet.lab.hosts[1].start_agent().expect("started");
     wait_for("the endpoints are back", TIMEOUT, || fleet.list(0) == listed);
+    acknowledge_loss(&fleet, 0);
     wait_healthy(&fleet);
     for to in ["b", "c"] {
         wait_reaches(&fleet, "a", to);
@@ -148,6 +159,7 @@ fn an_endpoint_that_is_recovered_without_its_name_does_not_escape_its_policy() {
     ok(&fleet.lab.hosts[0], &format!("endpoint delete {id}"));
     fleet.lab.bind(container(&fleet.lab, "db")).expect("attached again");
     wait_reaches(&fleet, "app", "db");
+    acknowledge_loss(&fleet, 0);
     wait_healthy(&fleet);
 }
 

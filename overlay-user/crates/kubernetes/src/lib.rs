@@ -36,11 +36,17 @@ use overlay_model::{
     problem::Problem,
     tables::event::Event,
 };
-use overlay_util::{state_file::StateFile, tasks::Tasks};
+use overlay_util::{
+    state_file::{Loaded, StateFile},
+    tasks::Tasks,
+};
 use tokio::{sync::watch::Sender, time::timeout};
 
 pub use self::{announce::leave, client::cause, node::Announcement, pods::PodError};
-use self::{pods::Pods, view::View};
+use self::{
+    pods::{Pods, SavedPods},
+    view::View,
+};
 
 /// The name of the pod network.
 pub const NETWORK: &str = "pods";
@@ -91,8 +97,12 @@ impl Kubernetes {
     ) -> anyhow::Result<Self> {
         let server = client::connect(paths, &config.cluster.kubernetes).await?;
         let pods_file = PODS.at(&paths.state_dir);
-        let saved = pods_file.read(|text| serde_json::from_slice(text).ok()).ok().flatten();
-        let pods = Pods::new(&config.node.name, saved.unwrap_or_default(), is_attached);
+        // A power failure may corrupt the file, which is no loss because it also ends the pods.
+        let saved = match pods_file.load(|text| serde_json::from_slice(text).ok()) {
+            Ok(Loaded::Found(saved)) => saved,
+            Ok(Loaded::Missing | Loaded::Corrupt) | Err(_) => SavedPods::default(),
+        };
+        let pods = Pods::new(&config.node.name, saved, is_attached);
         let mut view = View::new(&config.node.name, &config.cluster.kubernetes, own, pods);
         view.public_address = config.node.public_address;
         let view = Mutex::new(view);
@@ -200,7 +210,10 @@ impl Kubernetes {
     }
 
     fn save_pods(&self) {
-        let view = self.view();
+        let mut view = self.view();
+        if view.pods.take_file_lost() {
+            self.0.pods_file.mark_lost();
+        }
         let text = serde_json::to_vec(view.pods.saved()).unwrap_or_default();
         if let Err(error) = self.0.pods_file.write(&text) {
             tracing::warn!(file = %self.0.pods_file.path().display(), %error, "cannot save the pod names");

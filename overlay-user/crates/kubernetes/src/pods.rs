@@ -80,6 +80,8 @@ pub(super) struct Pods {
     /// Whether an endpoint still has a device from a previous agent.
     is_attached: Box<dyn Fn(&EndpointId) -> bool + Send>,
     changes: EndpointChanges,
+    /// Whether pods were adopted although none was ever saved.
+    is_file_lost: bool,
 }
 
 impl Pods {
@@ -89,11 +91,23 @@ impl Pods {
         is_attached: impl Fn(&EndpointId) -> bool + Send + 'static,
     ) -> Self {
         let is_attached = Box::new(is_attached);
-        Self { node: node.into(), block: None, kept: saved, is_attached, changes: EndpointChanges::new() }
+        Self {
+            node: node.into(),
+            block: None,
+            kept: saved,
+            is_attached,
+            changes: EndpointChanges::new(),
+            is_file_lost: false,
+        }
     }
 
     pub(super) fn saved(&self) -> &SavedPods {
         &self.kept
+    }
+
+    /// Returns true once if running pods show that `PODS_FILE` was lost.
+    pub(super) fn take_file_lost(&mut self) -> bool {
+        mem::take(&mut self.is_file_lost)
     }
 
     pub(super) fn set_has_policies(&mut self, has_policies: bool) {
@@ -120,9 +134,11 @@ impl Pods {
             self.kept.stranded.extend(pods.map(|(number, name)| (id_of(&previous, number), name)));
         }
         if self.block.is_none() {
+            let is_blank = self.kept.last == 0 && self.kept.cidr.is_empty();
             let is_adopted = |id: &EndpointId| (self.is_attached)(id) && !self.kept.stranded.contains_key(id);
             let attached = cidr.pods().filter(|number| is_adopted(&id_of(cidr, *number)));
             self.kept.pods = attached.map(|number| (number, names.remove(&number).flatten())).collect();
+            self.is_file_lost = is_blank && !self.kept.pods.is_empty();
         }
         self.kept.allowed_ips.retain(|number, _| self.kept.pods.contains_key(number));
         self.kept.cidr = cidr.subnets().to_vec();

@@ -127,9 +127,16 @@ impl StateFile {
     pub fn record_loss(&self) {
         let file = self.path.display();
         tracing::warn!(%file, "the file is corrupt and has no usable backup; setting it aside");
-        let marked = files::replace(&self.loss_marker(), &boot_id());
-        if let Err(error) = files::set_aside(&self.path).and(marked) {
-            tracing::warn!(%file, %error, "cannot record the loss of the file");
+        self.mark_lost();
+        if let Err(error) = files::set_aside(&self.path) {
+            tracing::warn!(%file, %error, "cannot set the file aside");
+        }
+    }
+
+    /// Leaves only the marker. A missing file is a loss only if its owner finds that it has existed.
+    pub fn mark_lost(&self) {
+        if let Err(error) = files::replace(&self.loss_marker(), &boot_id()) {
+            tracing::warn!(file = %self.path.display(), %error, "cannot record the loss of the file");
         }
     }
 

@@ -115,6 +115,8 @@ pub(in crate::agent) struct Bindings {
     error: Option<String>,
     /// Whether the file had version 1. That version gave the host end of a veth a random MAC address.
     is_version_1: bool,
+    /// Whether the agent started without the file.
+    was_missing: bool,
 }
 
 impl Bindings {
@@ -122,7 +124,8 @@ impl Bindings {
     /// namespace paths, but refusing to start would lose the network.
     pub(in crate::agent) fn open(state_dir: &Path) -> Self {
         let file = BINDINGS.at(state_dir);
-        let mut this = Self { file, by_id: BTreeMap::new(), error: None, is_version_1: false };
+        let mut this =
+            Self { file, by_id: BTreeMap::new(), error: None, is_version_1: false, was_missing: false };
         if let Err(error) = fs::create_dir_all(state_dir) {
             this.error = Some(format!("cannot save state in {}: {error}", state_dir.display()));
             return this;
@@ -132,7 +135,7 @@ impl Bindings {
                 this.by_id = by_id;
                 this.is_version_1 = version == VERSION_1;
             }
-            Ok(None) => {}
+            Ok(None) => this.was_missing = true,
             Err(error) => this.error = Some(format!("cannot read {}: {error}", this.file.path().display())),
         }
         this
@@ -193,6 +196,13 @@ impl Bindings {
             let _kept_in_self = self.write();
         }
         is_version_1
+    }
+
+    /// Records the loss of the file, if the agent started without it.
+    pub(in crate::agent) fn mark_lost_if_missing(&mut self) {
+        if std::mem::take(&mut self.was_missing) {
+            self.file.mark_lost();
+        }
     }
 
     /// Retries a failed write.

@@ -51,3 +51,14 @@ async fn a_host_interface_that_was_left_unfinished_is_replaced() {
         assert_eq!(node.host.kernel().index("ov-10") == Some(end.ifindex), is_up && is_port_up);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleted_bindings_are_reported_only_if_a_container_had_one() {
+    let mut node = Node::new(Choices([(Aspect::HostAccess(0), 1)].into()), true, &PARTS).await;
+    for (step, expected) in [(Step::Audit, &[][..]), (Step::Attach(0), &["state_lost"])] {
+        node.run(&[step, Step::Kill]).await;
+        files::remove(&node.dir.path().join("bindings.json")).expect("removed");
+        node.run(&[Step::Start, Step::Kill, Step::Start]).await;
+        assert_eq!(node.problems().await, expected);
+    }
+}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use overlay_host::netlink::socket::RtnlError;
+use overlay_model::{cluster::policy::Policy, paths::state::BACKENDS};
 
 use super::{Agent, events::log};
 use crate::{agent::endpoints::host, engine::EndpointSource};
@@ -21,7 +22,24 @@ impl Agent {
             }
         }
         self.read_own_changes().await;
-        self.endpoints.restore(&mut self.state, &*self.host).await
+        self.endpoints.restore(&mut self.state, self.reconciler.installed(), &*self.host).await?;
+        if engine.lacks_former_backends() && self.may_lose_service_rules() {
+            BACKENDS.at(&self.state_dir).mark_lost();
+        }
+        Ok(())
+    }
+
+    /// Whether a policy names a service, and the first sync will replace the rules of a restricted port.
+    fn may_lose_service_rules(&self) -> bool {
+        let policies = self.state.cluster().into_iter().flat_map(|cluster| cluster.policies.values());
+        if policies.flat_map(Policy::services).next().is_none() {
+            return false;
+        }
+        let Some(desired) = self.state.tables() else { return false };
+        self.reconciler.installed().ports.iter().any(|(ifindex, port)| {
+            let (old, new) = (port.policy, desired.ports.get(ifindex).unwrap_or(port).policy);
+            old.is_restricted() && [old.ingress, old.egress] != [new.ingress, new.egress]
+        })
     }
 
     /// Releases the endpoints whose containers exited while no agent was running. The host keeps its addresses, so that

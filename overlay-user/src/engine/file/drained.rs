@@ -30,6 +30,8 @@ pub(super) struct Backends {
     services: Vec<(ServiceId, Service)>,
     known: BTreeMap<EndpointId, Backend>,
     is_unsaved: bool,
+    /// Whether the agent started without any copy of the file.
+    pub(super) was_missing: bool,
 }
 
 impl Backends {
@@ -46,7 +48,8 @@ impl Backends {
             }
         }
         corrupt.into_iter().for_each(StateFile::record_loss);
-        Ok(Self { files, ..Self::default() })
+        // An empty record is saved too, so that the next agent can tell it from a lost one.
+        Ok(Self { files, is_unsaved: true, was_missing: true, ..Self::default() })
     }
 
     /// Sets `Endpoint::backend_of` in an event.

@@ -79,6 +79,22 @@ fn a_configuration_without_the_setting_keeps_enforcement() -> Result<()> {
 }
 
 #[test]
+fn a_lost_record_of_pods_is_reported_and_opens_nothing() -> Result<()> {
+    let mut cluster = start("nplost", 1)?;
+    cluster.api.apply(admitting("client", "web"));
+    let _backends = run_pods(&mut cluster)?;
+    restart(&mut cluster, 0)?;
+    converge("the policy is enforced", &probes(&cluster, false))?;
+    let host = &mut cluster.lab.hosts[0];
+    assert!(!host.status()?["problems"].to_string().contains("state_lost"));
+    host.stop_agent()?;
+    host.remove_state_file("pods.json")?;
+    host.start_agent()?;
+    reported(&cluster, 0, "state_lost", "pods.json")?;
+    converge("the policy is still enforced", &probes(&cluster, false))
+}
+
+#[test]
 fn failures_open_nothing() -> Result<()> {
     let mut cluster = start("npfaults", 1)?;
     let _backends = run_pods(&mut cluster)?;

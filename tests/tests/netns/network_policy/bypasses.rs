@@ -6,6 +6,7 @@ use std::{
 };
 
 use overlay_lab::{Host, Netns, Receive as _, hang_timeout, map_parallel, wait_for};
+use overlay_model::paths::state;
 use overlay_tests::{
     LabBuilder,
     connections::{Client, Listeners, Site, TIMEOUT, UdpServers, assert_alive, published, remove_broken},
@@ -198,4 +199,22 @@ fn a_container_bridge_is_no_nic_of_a_host_whose_address_is_on_a_bridge() {
     let genuine = container(&lab, "b").netns.bind_udp((v4(2), 0)).expect("bound");
     genuine.send_to(b"x", (v4(1), PORT)).expect("sent");
     assert_eq!(victim.receive_from(&mut [0]).expect("the control").1, genuine.local_addr().expect("bound"));
+}
+
+#[test]
+fn a_deleted_record_of_backends_is_reported_only_if_a_container_loses_restrictions() {
+    let mut site = Site::new("pollost", 2);
+    site.start();
+    apply(&mut site.lab, policy("web", "allow_from = \"endpoint:b\""));
+    let is_loss_reported = |host: &mut Host| {
+        host.stop_agent().expect("stopped");
+        for dir in [host.state_dir(), host.dir.join("run")] {
+            state::remove(&dir, |owner| owner == state::BACKENDS.owner).expect("removed");
+        }
+        host.start_agent().expect("started");
+        problems(host).contains("backends.json and its backup")
+    };
+    assert!(!is_loss_reported(&mut site.lab.hosts[1]), "the cluster file has all backends");
+    site.set_backends(&["d"]);
+    assert!(is_loss_reported(&mut site.lab.hosts[1]));
 }

@@ -134,8 +134,8 @@ state_files! {
         None;
     PODS, "pods.json", Kubernetes, Unsynced,
         "The names and allowed addresses of local pods, and whether policies are enforced.",
-        "Pods are recovered from their devices, without their allowed addresses.",
-        None;
+        "Pods are recovered from their devices, without their names and allowed addresses.",
+        Some("recreate the pods of this node that have allowed addresses");
     DOCKER, "docker.json", Docker, BackedUp,
         "The networks and endpoints created for the Docker engine.",
         "No container starts in an existing network on this host. `status` names each such network \
@@ -165,8 +165,11 @@ pub fn losses(state_dir: &Path) -> Vec<Problem> {
         let (remedy, file) = (declared.remedy?, declared.at(state_dir));
         file.is_lost().then(|| {
             let (path, loss) = (file.path().display(), declared.loss.trim_end_matches('.'));
-            Problem::new(ProblemCode::StateLost, format!("{path} and its backup were unusable. {loss}"))
-                .with_fix(format!("{remedy}; then delete {}", file.loss_marker().display()))
+            Problem::new(
+                ProblemCode::StateLost,
+                format!("{path} and its backup were missing or corrupt. {loss}"),
+            )
+            .with_fix(format!("{remedy}; then delete {}", file.loss_marker().display()))
         })
     };
     ALL.iter().filter_map(problem).collect()

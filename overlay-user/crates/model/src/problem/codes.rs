@@ -283,7 +283,7 @@ problem_codes! {
         "a change has waited for more than 10 s, and is not in effect on this node yet",
         "fix the node's other problems, and check that the host has CPU time to spare";
     StateLost, "state_lost", Degraded,
-        "a state file and its backup were both unusable",
+        "a state file and its backup were both missing or corrupt",
         "restore the file from a backup of the state directory, and restart the agent";
     TaskFailed, "task_failed", Degraded,
         "a background task of the agent has failed within the last minute, and was restarted",
