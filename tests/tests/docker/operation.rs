@@ -1,6 +1,6 @@
 //! The daily operation of stacks, in networks without the options `publish` and `proxy`.
 
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::{collections::BTreeSet, fs, net::Ipv4Addr};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
@@ -9,7 +9,7 @@ use overlay_lab::{
 };
 
 use crate::{
-    cli::{binary, is_ours, overlay, rows, text},
+    cli::{binary, is_ours, overlay, refused, rows, text},
     egress::{allow, client_address},
     external::{external_client, with_client},
     scenario::swarm,
@@ -109,6 +109,13 @@ fn names(lab: &DockerLab) -> Result<()> {
         let explained = overlay(manager, &["explain", from, to, "80"])?;
         ensure!(text(&explained, "to").starts_with("shop_app"), "{explained}");
     }
+    let file = manager.run(&["docker", "inspect", "-f", "{{.ResolvConfPath}}", &job.id])?;
+    let file = manager.path(file.trim());
+    let intact = fs::read(&file)?;
+    fs::write(&file, "nameserver 127.0.0.1\n")?;
+    let explained = manager.run(&[&binary()?, "explain", "shop_job", "app", "80"]);
+    fs::write(&file, intact)?;
+    refused(explained, &["cannot resolve app"])?;
     for (object, name) in [("service", "shop_app"), ("endpoint", &job.id[..12])] {
         let shown = rows(manager, &[object, "show", name])?;
         ensure!(shown.len() == 2, "{shown:?}");

@@ -27,12 +27,7 @@ use crate::cli::{agents::Agents, container, flows::Nodes, output::print_error};
 /// How long the nodes record for one probe.
 const RECORDING: Duration = Duration::from_secs(15);
 /// How long, and how often, the events of a probe are waited for.
-const EVENT_POLLS: [Duration; 4] = [
-    Duration::from_millis(50),
-    Duration::from_millis(100),
-    Duration::from_millis(300),
-    Duration::from_millis(600),
-];
+const EVENT_POLLS_MS: [u64; 4] = [50, 100, 300, 600];
 /// The most probes to a service. A traffic policy or session affinity may keep a client from some backends.
 const MAX_PROBES: u16 = 32;
 /// The source ports of traced probes are above Linux's ephemeral range, so other traffic rarely has them.
@@ -65,6 +60,14 @@ pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path
         if has_replied && evidence.segments.black_hole.is_none() && may_ping(agents, path).await? {
             evidence.pings = full_size(Probe::Echo).await;
         }
+        if let (Some(hole), Some(server)) = (evidence.lost_pings(), evidence.server(path)) {
+            // The identifier of these pings is their length. A traced reply was lost on the path back.
+            let start = trace_start(Probe::Echo, [hole.mtu; 2]);
+            let traces = Traces::start(agents, &start, &[], &[server]).await;
+            full_size(Probe::Echo).await;
+            let has_reply = traces.report(true).await.packets.iter().any(|packet| packet.is_reply);
+            evidence.is_ping_loss_fatal = has_reply || path.probe == Probe::Echo;
+        }
         if let Prober::Local(interface, _) = client {
             local::examine(path, interface, &mut evidence)?;
         }
@@ -85,6 +88,11 @@ pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path
     Ok(evidence)
 }
 
+fn trace_start(probe: Probe, client_ports: [u16; 2]) -> TraceStart {
+    let protocol = probe.protocol_number();
+    TraceStart { protocol, client_ports, seconds: TRACE_SECONDS, ..TraceStart::default() }
+}
+
 /// Repeats a failed probe while the kernels on its path trace it. It may take several to fail in the same way.
 async fn trace(agents: &Agents, path: &Path, evidence: &Evidence, client: Prober<'_>) -> TraceReport {
     let lost = evidence.losses.ports.first().copied();
@@ -92,12 +100,7 @@ async fn trace(agents: &Agents, path: &Path, evidence: &Evidence, client: Prober
         lost.unwrap_or_else(|| FIRST_TRACED_PORT + (std::process::id() % TRACED_RANGES) as u16 * MAX_PROBES);
     let client_ports = [first, first.saturating_add(MAX_PROBES - 1)];
     let expects_reply = evidence.client.outcome == Outcome::Replied && lost.is_none();
-    let start = TraceStart {
-        protocol: path.probe.protocol_number(),
-        client_ports,
-        seconds: TRACE_SECONDS,
-        ..TraceStart::default()
-    };
+    let start = trace_start(path.probe, client_ports);
     let server = evidence
         .server(path)
         .filter(|server| server.id != path.from.id && !evidence.unasked.contains(&server.node));
@@ -213,8 +216,8 @@ async fn probe(agents: &Agents, path: &Path, client: Prober<'_>, nodes: &mut Nod
         client: client.run(Request::Probe(path.address, path.probe)).await?,
         ..Evidence::default()
     };
-    for (poll, wait) in EVENT_POLLS.into_iter().enumerate() {
-        sleep(wait).await;
+    for (poll, wait) in EVENT_POLLS_MS.into_iter().enumerate() {
+        sleep(Duration::from_millis(wait)).await;
         let port = evidence.client.source_port;
         let flows = nodes.flows(agents).await?.into_iter();
         for flow in flows.filter(|flow| path.has(flow) || path.is_forwarded(flow, port)) {

@@ -40,6 +40,8 @@ pub(super) struct Evidence {
     /// The full-size packets: TCP segments to the server, and pings, whose replies are as large.
     pub(super) segments: FullSize,
     pub(super) pings: FullSize,
+    /// Whether the loss of large pings also affects the probe's protocol. A server may just ignore them.
+    pub(super) is_ping_loss_fatal: bool,
     /// Who replies for an external destination on the host's link.
     pub(super) arp_replies: BTreeSet<MacAddr>,
     /// The repetitions of a probe that got its reply.

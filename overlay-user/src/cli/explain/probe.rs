@@ -78,11 +78,8 @@ impl Prober<'_> {
         work: impl AsyncFnOnce(Prober<'_>) -> Result<T>,
     ) -> Result<T> {
         let Some(cluster) = &agents.kubernetes else {
-            return work(Prober::Local(
-                &Interface::find(&agents.home, endpoint).await?,
-                container::name(endpoint),
-            ))
-            .await;
+            let interface = Interface::find(&agents.home, endpoint).await?;
+            return work(Prober::Local(&interface, container::name(endpoint))).await;
         };
         let pod = cluster.node_pod(&endpoint.node, POD_LIFETIME).await?;
         let result = select! {
@@ -165,13 +162,8 @@ fn observe(ifname: &str, to: IpAddr, probe: Probe) -> io::Result<Observation> {
     let (tap, mut frames) = (Tap::open(ifname)?, Frames::default());
     let (outcome, source_port) = probe.send(to)?;
     tap.drain(|frame, is_sent| frames.add(Sent { to, probe, source_port }, frame, is_sent))?;
-    Ok(Observation {
-        has_destination: is_assigned(to)?,
-        outcome,
-        source_port,
-        frames,
-        ..Observation::default()
-    })
+    let has_destination = is_assigned(to)?;
+    Ok(Observation { has_destination, outcome, source_port, frames, ..Observation::default() })
 }
 
 /// `overlay probe`: the other end of `Prober::Pod`.

@@ -68,10 +68,8 @@ impl Stages {
                 Stage::Failed(detail) => ("failed", detail),
                 Stage::NotTested(detail) => ("not tested", detail),
             };
-            format!(
-                "{name}: {result}{}",
-                detail.as_ref().map(|text| format!(" ({text})")).unwrap_or_default()
-            )
+            let detail = detail.as_ref().map(|text| format!(" ({text})")).unwrap_or_default();
+            format!("{name}: {result}{detail}")
         };
         all.map(line).join("\n")
     }
@@ -96,7 +94,9 @@ impl Client<'_> {
         if !can_ask || !directory.is_host_name(name) {
             return self.follow_all(to).await;
         }
-        let failure = match dns::resolve(self.agents, &path.from, name, path.network.dns).await? {
+        // Only a Swarm network has a label, and Docker resolves its names.
+        let has_dns = path.network.dns || path.network.label.is_some();
+        let failure = match dns::resolve(self.agents, &path.from, name, has_dns).await? {
             Ok(found) if directory.has_address(to, found.address) => {
                 return self.follow_name(to, found).await;
             }
@@ -114,7 +114,7 @@ impl Client<'_> {
         let why = &failure.cause.message;
         found.stages.name = Stage::Failed(Some(why.clone()));
         // A fault of the connection is usually that of the lookup too.
-        if found.is_reached() && path.network.dns {
+        if found.is_reached() && has_dns {
             found.cause = self.follow_resolver(failure).await?.cause;
         } else if found.is_reached() {
             found.cause.message =

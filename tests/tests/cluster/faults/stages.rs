@@ -61,6 +61,14 @@ fn explain_blames_no_ignored_ping_and_opens_a_firewall_only_for_its_probe() {
     assert_eq!(failed_stage(&fleet, "web 192.0.2.2 25"), Some(CONNECT), "after {remedy}");
 }
 
+#[test]
+fn explain_passes_a_container_that_drops_only_large_pings() {
+    let (mut fleet, _db) = lab("noping");
+    apply(&mut fleet, "db: iptables -A INPUT -p icmp -m length --length 1401:65535 -j DROP");
+    expect(&fleet, TO_DB, "reached", r#""detail":"large pings get no reply""#);
+    ask(&fleet, "web db", "large_packets_lost", "more than 1400 bytes");
+}
+
 /// Starts a process in `web`, as another user than root. Also returns its `resolv.conf`.
 fn start_process(fleet: &Fleet) -> (Process, PathBuf) {
     let dir = &fleet.lab.hosts[0].dir;

@@ -10,7 +10,7 @@ use overlay_lab::{Receive as _, docker::CONVERGE_TIMEOUT, figure, inside, until}
 use overlay_tests::dns::{is_answer, query};
 
 use super::{Site, example, podman};
-use crate::cli::{is_ours, wait_reported};
+use crate::cli::{is_ours, refused, wait_reported};
 
 /// A script that prints PONG if it reaches Redis.
 const PING: &str = r#"sh -c 'printf "PING\r\nQUIT\r\n" | timeout 2 nc db 6379'"#;
@@ -91,16 +91,17 @@ fn another_project(site: &Site) -> Result<()> {
     site.sh(0, "docker compose -p blog up -d web")?;
     let stranger = format!("docker compose -p blog exec web {PING}");
     site.sh(0, &stranger).err().context("another project reaches the database")?;
-    let explained = site.sh(0, "overlay explain blog/web shop/db 6379 || true")?;
+    let explained = site.sh(0, "overlay explain blog/web shop/db 6379");
     let remedy = "create shop/db again with the label 'overlay.allow-from=compose:shop/web 6379, compose:blog/web 6379/tcp'";
-    ensure!(explained.contains(remedy), "{explained}");
+    refused(explained, &[remedy])?;
     site.prints(0, "overlay flows --denied --from blog/web", "shop/db")?;
     site.prints(1, "overlay policy show shop/db", "compose:shop/web 6379")?;
     site.sh(1, "docker compose -p blog up -d db")?;
     wait_reported(site.engine(0)?, "notes", &["to shop/db on this host", "use db.shop.internal"])?;
-    site.prints(0, "overlay explain blog/web db 6379 2>&1 || true", "to each of blog/db, shop/db")?;
     site.prints(0, "docker compose -p blog exec web getent hosts blog-db-1.blog_default", "10.60.0.")?;
     site.prints(0, &stranger, "PONG")?;
+    let explained = site.sh(0, "overlay explain blog/web db 6379 2>&1")?;
+    ensure!(explained.contains("to each of blog/db, shop/db"), "{explained}");
     // A container's very first query already has its project.
     let own =
         site.sh(1, "docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' blog-db-1")?;

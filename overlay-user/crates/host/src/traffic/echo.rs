@@ -62,11 +62,11 @@ pub fn loses_fragments(to: IpAddr) -> io::Result<bool> {
     Ok(echo.send(&whole).is_ok() && (0..2).all(is_lost) && echo.send(&whole).is_ok())
 }
 
-/// Pings with full-size packets.
+/// Pings with full-size packets. The identifier of each is its length, so that a trace can select one size.
 pub(super) fn full_size(to: IpAddr) -> io::Result<FullSize> {
-    let ((socket, headers), id) = (unfragmented(to)?, !std::process::id() as u16);
+    let (socket, headers) = unfragmented(to)?;
     let send = |length: u16, timeout| {
-        Echo { to, id, payload: length.saturating_sub(headers), timeout }.send(&socket)
+        Echo { to, id: length, payload: length.saturating_sub(headers), timeout }.send(&socket)
     };
     let found = size::search(headers, || known_mtu(&socket, to), send)?;
     // Routers report the path MTU even if the destination ignores pings.

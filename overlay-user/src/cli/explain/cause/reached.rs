@@ -38,8 +38,8 @@ pub(super) fn reached(path: &Path, evidence: &Evidence, to: &str) -> Problem {
         format!("{what} of more than {longest} bytes get no reply and no ICMP error, and the MTU is {mtu}")
     };
     let of_node = evidence.problem(&[ProblemCode::VtepMtu, ProblemCode::PacketLoss]);
-    // An external host may just ignore large pings.
-    let of_pings = if path.servers.is_empty() || of_node.is_some() { None } else { evidence.lost_pings() };
+    let of_pings =
+        if evidence.is_ping_loss_fatal && of_node.is_none() { evidence.lost_pings() } else { None };
     if let Some(hole) = evidence.segments.black_hole.or(of_pings) {
         let message = format!("{from} connects to {to}, but {}", lost("full-size packets fail: those", hole));
         return Problem::new(LARGE_PACKETS_LOST, message, SIZE_REMEDY);
