@@ -135,8 +135,7 @@ impl Request {
             agent.client.post("/v1/endpoints", add, &namespace.as_fds(), ATTACH_TIMEOUT).await
         };
         match post(&EndpointAdd { identity: self.identity(), ..add.clone() }).await {
-            // An agent of 0.2.0 refuses the field.
-            Err(error) if error.to_string().contains("unknown field `identity`") => post(&add).await,
+            Err(error) if agent.client.rejects_identity(&error).await => post(&add).await,
             result => result,
         }
     }

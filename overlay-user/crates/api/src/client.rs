@@ -118,6 +118,15 @@ impl Client {
         parse(&self.exchange(Method::POST, path, serialize(body)?, fds, timeout).await?)
     }
 
+    /// Whether an error may be due to an agent before 0.3.0, which rejects an endpoint's `identity` and `bypasses`.
+    pub async fn rejects_identity(&self, error: &ClientError) -> bool {
+        if !matches!(error, ClientError::Refused { status: 400, .. }) {
+            return false;
+        }
+        let Ok(status) = self.get::<serde_json::Value>("/v1/status").await else { return false };
+        matches!(status["version"].as_str(), Some("0.1.0" | "0.2.0"))
+    }
+
     /// Sends a PATCH request.
     pub async fn patch<T: DeserializeOwned>(
         &self,
@@ -250,4 +259,37 @@ pub fn segment(text: &str) -> String {
         }
     }
     encoded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An agent of which only the version is known.
+    #[derive(Debug)]
+    struct Version(&'static str);
+
+    #[async_trait]
+    impl Relay for Version {
+        async fn send(
+            &self,
+            _: Method,
+            _: &str,
+            _: Bytes,
+            _: Duration,
+        ) -> Result<(StatusCode, Bytes), ClientError> {
+            Ok((StatusCode::OK, serialize(&serde_json::json!({ "version": self.0 }))?))
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_old_agent_rejects_an_identity() {
+        for (version, status, expected) in
+            [("0.2.0", 400, true), ("0.2.0", 409, false), ("0.3.0", 400, false)]
+        {
+            let error = ClientError::Refused { status, message: String::new() };
+            let client = Client::through(Arc::new(Version(version)));
+            assert_eq!(client.rejects_identity(&error).await, expected, "{version}, {status}");
+        }
+    }
 }

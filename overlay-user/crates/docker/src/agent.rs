@@ -265,9 +265,18 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
 
     async fn name_endpoint(&self, id: &str, labels: &EndpointLabels) -> Result<(), AgentError> {
         let path = &format!("{}/labels", endpoint_path(id));
-        self.call_once(|client| async move { client.post(path, labels, &[], TIMEOUT).await })
-            .await
-            .map(|_: EndpointInfo| ())
+        self.call_once(|client| async move {
+            match client.post(path, labels, &[], TIMEOUT).await {
+                // Without a name, the container would stay isolated.
+                Err(error) if client.rejects_identity(&error).await => {
+                    let names = EndpointLabels { bypasses: Vec::new(), identity: None, ..labels.clone() };
+                    client.post(path, &names, &[], TIMEOUT).await
+                }
+                result => result,
+            }
+        })
+        .await
+        .map(|_: EndpointInfo| ())
     }
 
     async fn label_network(&self, name: &str, label: &str) -> Result<(), AgentError> {

@@ -278,11 +278,6 @@ async fn name_endpoints<A: AgentApi>(
             let names = EndpointLabels { allowed_ips: None, ..labels.clone() };
             result = driver.agent().name_endpoint(&id, &names).await;
         }
-        // An agent of 0.2.0 refuses these fields, and would keep the container isolated.
-        if matches!(&result, Err(AgentError::Refused(why)) if why.contains("unknown field")) {
-            let names = EndpointLabels { bypasses: Vec::new(), identity: None, ..labels.clone() };
-            result = driver.agent().name_endpoint(&id, &names).await;
-        }
         match result {
             Ok(()) => _ = synced.insert(id, labels),
             Err(error) => tracing::debug!(endpoint = id, %error, "cannot set the endpoint's labels"),

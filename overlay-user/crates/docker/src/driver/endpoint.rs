@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use overlay_api::types::{EndpointAdd, EndpointInfo};
 use overlay_common::hash::fnv1a;
+use overlay_model::names::Named as _;
 use overlay_util::words::quoted;
 
 use super::{
@@ -54,7 +55,10 @@ impl<A: AgentApi> Driver<A> {
             hand_over: true,
             ..EndpointAdd::default()
         };
-        let created = self.add(&network, &add).await.map_err(|error| self.explain(error, interface))?;
+        let created = match self.add(&network, &add).await {
+            Ok(created) => created,
+            Err(error) => return Err(self.explain(error, &add).await),
+        };
         let endpoint = Endpoint {
             network: request.network_id.clone(),
             id: created.id,
@@ -82,9 +86,14 @@ impl<A: AgentApi> Driver<A> {
     }
 
     /// Adds the likely cause to an IPv6 address conflict.
-    fn explain(&self, error: DriverError, interface: &Interface) -> DriverError {
-        let ip = interface.address_ipv6.split('/').next().filter(|ip| !ip.is_empty());
-        if self.scope == Scope::Swarm && ip.is_some_and(|ip| error.to_string().contains(ip)) {
+    async fn explain(&self, error: DriverError, add: &EndpointAdd) -> DriverError {
+        let mut ips = add.ips.iter().filter_map(|ip| Some(ip.parse::<IpNet>().ok()?.addr()));
+        if self.scope == Scope::Swarm
+            && matches!(error, DriverError::Refused(_))
+            && let Some(ip) = ips.find(IpAddr::is_ipv6)
+            && let Ok(endpoints) = self.agent.endpoints().await
+            && endpoints.iter().any(|other| other.network == add.network && other.has_address(ip))
+        {
             return DriverError::Refused(format!(
                 "{error}: each swarm host allocates IPv6 addresses on its own, and Docker's default IPAM picks the same ones; \
                  create the network with --ipam-driver and the name of this plugin"

@@ -131,3 +131,21 @@ async fn a_reelected_leader_holds_each_address_once() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_ipv6_conflict_names_the_default_ipam_whatever_the_agent_says() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (_, driver) = driver(dir.path(), Scope::Swarm);
+    let ipv6_data = vec![Pool { pool: SUBNETS[1].into(), ..Pool::default() }];
+    driver.create_network(CreateNetwork { ipv6_data, ..vni("42") }).await.expect("made");
+    let request = |id| {
+        let mut request = endpoint(id, "10.1.0.3/24");
+        request.interface.address_ipv6 = "fd00:1::2/64".into();
+        request
+    };
+    driver.create_endpoint(request("e1")).await.expect("made");
+    // The endpoint now belongs to another driver.
+    driver.update(|content| content.endpoints.clear()).expect("saved");
+    let error = driver.create_endpoint(request("e2")).await.expect_err("the address is taken");
+    assert!(error.to_string().contains("--ipam-driver"), "{error}");
+}
