@@ -160,7 +160,8 @@ impl HostRoutes {
             match host.add_route(route).await {
                 Ok(()) => _ = installed.insert(route),
                 Err(error) => {
-                    result = result.and(Err(format!("cannot add this host's route to {}: {error}", route.to)))
+                    result =
+                        result.and(Err(format!("cannot add this host's route to {}: {error}", route.to)));
                 }
             }
         }
@@ -168,7 +169,7 @@ impl HostRoutes {
             match host.delete_route(route).await {
                 Ok(()) => _ = installed.remove(&route),
                 Err(error) => {
-                    result = result.and(Err(format!("cannot delete the route to {}: {error}", route.to)))
+                    result = result.and(Err(format!("cannot delete the route to {}: {error}", route.to)));
                 }
             }
         }

@@ -229,7 +229,7 @@ impl Node {
                 self.running = Some(match self.start().await {
                     Ok(running) => running,
                     Err(_) => self.start().await.expect("started"),
-                })
+                });
             }
         }
     }

@@ -34,7 +34,7 @@ impl Part for Routes {
         host_routes.update_aliases(state);
         match engine.capabilities().pod_network {
             Some(network) => {
-                host_routes.sync_pods(network, state, endpoints.bindings(), &**host, health).await
+                host_routes.sync_pods(network, state, endpoints.bindings(), &**host, health).await;
             }
             None => host_routes.sync_endpoints(state, endpoints.bindings(), &**host, health).await,
         }

@@ -69,7 +69,7 @@ pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path
             evidence.is_ping_loss_fatal = has_reply || path.probe == Probe::Echo;
         }
         if let Prober::Local(interface, _) = client {
-            local::examine(path, interface, &mut evidence)?;
+            local::examine(path, interface, &mut evidence);
         }
         Ok(evidence)
     };

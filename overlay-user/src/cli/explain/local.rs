@@ -7,7 +7,6 @@ use std::{
     thread,
 };
 
-use anyhow::Result;
 use overlay_common::{MacAddr, header::protocol};
 use overlay_host::{
     netlink::lookup::Lookup,
@@ -17,7 +16,7 @@ use overlay_host::{
 use super::{cause::caveat, evidence::Evidence, path::Path};
 use crate::cli::container::{self, Interface};
 
-pub(super) fn examine(path: &Path, interface: &Interface, evidence: &mut Evidence) -> Result<()> {
+pub(super) fn examine(path: &Path, interface: &Interface, evidence: &mut Evidence) {
     let (namespace, to) = (&interface.namespace, path.address);
     if evidence.client.outcome != Outcome::Replied {
         let own = container::addresses(&path.from).filter_map(|ip| ip.parse::<IpAddr>().ok());
@@ -31,7 +30,6 @@ pub(super) fn examine(path: &Path, interface: &Interface, evidence: &mut Evidenc
         let warning = "fragmented echo requests get no reply, so large datagrams are probably lost too";
         evidence.caveats.push(caveat(warning.to_owned(), "find the firewall or NAT that drops fragments"));
     }
-    Ok(())
 }
 
 /// Sends the probe from the host too, if it has left the host for an external destination.

@@ -95,16 +95,16 @@ fn parse(rule: &Attributes, egress: Egress<'_>) -> Option<Rule> {
         match (name.as_str(), &mut register) {
             ("counter" | "log", _) | ("bitwise", Register::Destination) => {}
             ("meta" | "ct" | "payload", _) => {
-                register = load(&name, &data, egress).unwrap_or(Register::Unknown)
+                register = load(&name, &data, egress).unwrap_or(Register::Unknown);
             }
             ("bitwise", Register::Known(bytes)) => {
-                bytes.iter_mut().zip(value(&data, MASK)).for_each(|(byte, mask)| *byte &= mask)
+                bytes.iter_mut().zip(value(&data, MASK)).for_each(|(byte, mask)| *byte &= mask);
             }
             ("bitwise", Register::Source { prefix_len }) => {
-                *prefix_len = value(&data, MASK).iter().map(|byte| byte.count_ones()).sum()
+                *prefix_len = value(&data, MASK).iter().map(|byte| byte.count_ones()).sum();
             }
             ("cmp" | "lookup" | "range", Register::Port) | ("lookup", Register::Protocol) => {
-                matches.push(Match::Some)
+                matches.push(Match::Some);
             }
             ("cmp", _) if data.number(OPERATOR) <= Some(NOT_EQUAL) => {
                 let equal = compare(&register, value(&data, OPERAND), egress).unwrap_or(Match::Unknown);
@@ -114,7 +114,7 @@ fn parse(rule: &Attributes, egress: Egress<'_>) -> Option<Rule> {
             ("match", _) => matches.push(extension(&data)),
             ("immediate", _) => verdict = verdict_of(&data),
             ("reject" | "target", _) if name == "reject" || data.text(XT_NAME) == "REJECT" => {
-                verdict = Some(Verdict::Drop)
+                verdict = Some(Verdict::Drop);
             }
             _ => {
                 register = Register::Unknown;
