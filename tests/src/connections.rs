@@ -15,7 +15,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub use self::{
     client::Client,
-    site::{BACKENDS, PORTS, Site, node, published, service, vip},
+    site::{BACKENDS, PORTS, ServiceLab, node, published, service, vip},
     table::{Entry, Usage, entries, usage},
     tcp::{Connection, End, Listeners, Unaccepted, assert_alive, close, remove_broken},
     udp::UdpServers,

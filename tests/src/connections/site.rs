@@ -17,7 +17,7 @@ use crate::{
 
 /// The containers that can be backends. `b` is on the first node, like the client `a`; the others are on the last.
 pub const BACKENDS: [&str; 3] = ["b", "c", "d"];
-/// The TCP and UDP ports of the service `web` that are published. The last is reserved for `Site`.
+/// The TCP and UDP ports of the service `web` that are published. The last is reserved for `ServiceLab`.
 pub const PORTS: Range<u16> = 80..90;
 /// The difference between a published port and the service's port.
 const PUBLISHED_OFFSET: u16 = 8000;
@@ -53,7 +53,7 @@ pub fn service(name: &str, number: u8, backends: &[&str]) -> Service {
 
 /// The nodes and the clients.
 #[derive(Debug)]
-pub struct Site {
+pub struct ServiceLab {
     /// The external client's namespace.
     pub outside: Netns,
     /// The container `a`.
@@ -63,7 +63,7 @@ pub struct Site {
     pub lab: Lab,
 }
 
-impl Site {
+impl ServiceLab {
     /// Declares the lab without starting it. The backends of `web` are `b`, `c` and `d`.
     pub fn new(name: &str, nodes: u8) -> Self {
         raise_file_limit();

@@ -7,10 +7,10 @@ use crate::{
     guest::NIC,
     pings::Pings,
     router::Router,
-    site::{CLIENT, Site, WEB},
+    site::{BootedLab, CLIENT, WEB},
 };
 
-pub(crate) fn check(site: &mut Site) -> Result<()> {
+pub(crate) fn check(site: &mut BootedLab) -> Result<()> {
     let output = site.guest.sh("overlay check")?;
     ensure!(output.contains("h1") && !output.contains("unknown"), "{output}");
     site.guest.sh("systemctl stop overlay")?;
@@ -30,7 +30,7 @@ fn expect(output: &str, code: &str, words: &str) -> Result<()> {
 }
 
 /// In the guest, the CLI traces by itself.
-pub(crate) fn explain(site: &mut Site) -> Result<()> {
+pub(crate) fn explain(site: &mut BootedLab) -> Result<()> {
     let explain = |arguments: &str| {
         let output = site.guest.output(&format!("overlay explain -o json {arguments}"));
         output.map(|output| output.stdout + &output.stderr)
@@ -50,7 +50,7 @@ pub(crate) fn explain(site: &mut Site) -> Result<()> {
 }
 
 /// For the peer, the guest's agent runs `overlay trace`, which enters the server's namespace.
-pub(crate) fn trace(site: &mut Site) -> Result<()> {
+pub(crate) fn trace(site: &mut BootedLab) -> Result<()> {
     let explain = |port: &str| -> Result<String> {
         let mut command = site.lab.hosts[0].overlay();
         command.args(["explain", "-o", "json", "client", "web", port]);
@@ -68,7 +68,7 @@ pub(crate) fn trace(site: &mut Site) -> Result<()> {
     expect(&dropped?, "no_reply", "wall")
 }
 
-pub(crate) fn capture(site: &mut Site) -> Result<()> {
+pub(crate) fn capture(site: &mut BootedLab) -> Result<()> {
     let _pings = Pings::start(site)?;
     let packets =
         site.guest.sh("overlay capture web -c 20 -w /tmp/web.pcapng; tcpdump -nr - < /tmp/web.pcapng")?;
@@ -79,7 +79,7 @@ pub(crate) fn capture(site: &mut Site) -> Result<()> {
 }
 
 /// The agent creates a namespace for the test.
-pub(crate) fn perf(site: &mut Site) -> Result<()> {
+pub(crate) fn perf(site: &mut BootedLab) -> Result<()> {
     let output = site.guest.sh("overlay perf h1 --network blue")?;
     ensure!(output.lines().any(|line| line.contains("network blue") && line.contains("bit/s")), "{output}");
     Ok(())
@@ -87,7 +87,7 @@ pub(crate) fn perf(site: &mut Site) -> Result<()> {
 
 /// The agent runs `overlay netns-helper`, which opens namespaces that are newer than the unit's mounts, or another user's.
 /// The MTU of a Docker container changes only when it restarts.
-pub(crate) fn mtu(site: &mut Site) -> Result<()> {
+pub(crate) fn mtu(site: &mut BootedLab) -> Result<()> {
     const OTHER: &str = "/proc/$(systemctl show -P MainPID other)/ns/net";
     site.guest.sh(
         "ip netns add named; systemd-run -u other -p Type=exec -p PrivateNetwork=yes --uid nobody sleep 1h",

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 
-use crate::{pings::Pings, site::Site};
+use crate::{pings::Pings, site::BootedLab};
 
 /// Debian's /etc/nftables.conf starts with `flush ruleset`.
-pub(crate) fn nftables(site: &mut Site) -> Result<()> {
+pub(crate) fn nftables(site: &mut BootedLab) -> Result<()> {
     let pings = Pings::start(site)?;
     site.guest.sh("nft add table inet control; systemctl restart nftables")?;
     let tables = site.guest.sh("nft list tables")?;
@@ -15,7 +15,7 @@ pub(crate) fn nftables(site: &mut Site) -> Result<()> {
 }
 
 /// Checks that a firewall blocks the host port while the agent is stopped, and that the agent opens it.
-fn is_opened(site: &Site, enable: &str, disable: &str) -> Result<()> {
+fn is_opened(site: &BootedLab, enable: &str, disable: &str) -> Result<()> {
     site.guest.sh(&format!("systemctl stop overlay; {enable}"))?;
     let blocked = site.check_host_port();
     site.guest.sh("systemctl start overlay")?;
@@ -25,11 +25,11 @@ fn is_opened(site: &Site, enable: &str, disable: &str) -> Result<()> {
     opened.and_then(|()| site.wait_working())
 }
 
-pub(crate) fn iptables_legacy(site: &mut Site) -> Result<()> {
+pub(crate) fn iptables_legacy(site: &mut BootedLab) -> Result<()> {
     is_opened(site, "iptables-legacy -P FORWARD DROP", "iptables-legacy -P FORWARD ACCEPT")
 }
 
-pub(crate) fn firewalld(site: &mut Site) -> Result<()> {
+pub(crate) fn firewalld(site: &mut BootedLab) -> Result<()> {
     // Docker creates its zone when it starts beside firewalld.
     site.guest.sh("firewall-offline-cmd --add-port={4789/udp,7950/udp,7950/tcp}
          systemctl start firewalld; systemctl restart docker")?;

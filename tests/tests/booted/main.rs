@@ -18,9 +18,9 @@ use anyhow::Result;
 use overlay_lab::interrupt;
 use overlay_tests::steps::{self, HOLD};
 
-use self::site::Site;
+use self::site::BootedLab;
 
-type Step = fn(&mut Site) -> Result<()>;
+type Step = fn(&mut BootedLab) -> Result<()>;
 
 /// This step sets the site up by itself.
 const UPGRADE: &str = "upgrade";
@@ -50,7 +50,7 @@ const STEPS: &[(&str, Step)] = &[
 ];
 
 fn main() -> ExitCode {
-    let mut site = match Site::new() {
+    let mut site = match BootedLab::new() {
         Ok(site) => site,
         Err(error) => return interrupt::exit_code(Err(error)),
     };
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
 }
 
 /// Keeps the guest up until Ctrl-C, for manual experiments.
-fn hold(site: &mut Site) -> Result<()> {
+fn hold(site: &mut BootedLab) -> Result<()> {
     let socket = site.guest.dir.join("shell").canonicalize()?;
     println!("a root shell: socat -,rawer,escape=0x1d UNIX:{}", socket.display());
     interrupt::wait();

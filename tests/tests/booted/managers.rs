@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::{guest::NIC, pings::Pings, router::PREFIX, site::Site};
+use crate::{guest::NIC, pings::Pings, router::PREFIX, site::BootedLab};
 
 const NETWORKD_FILE: &str = "/usr/lib/systemd/network/00-overlay.network";
 const NETWORK_MANAGER_FILE: &str = "/usr/lib/NetworkManager/conf.d/overlay-unmanaged.conf";
@@ -57,7 +57,7 @@ impl Daemon {
     }
 }
 
-impl Site {
+impl BootedLab {
     /// Waits until the NIC has the current lease and an address from SLAAC, and the router reaches both.
     pub(crate) fn wait_for_addresses(&self) -> Result<()> {
         self.wait(|site| {
@@ -145,7 +145,7 @@ impl Site {
 }
 
 /// A renewal, a reload, a new address and a restart.
-fn lifecycle(site: &mut Site) -> Result<()> {
+fn lifecycle(site: &mut BootedLab) -> Result<()> {
     let name = site.manager.unit();
     site.wait_working()?;
     site.leaves_devices_alone(|site| {
@@ -169,26 +169,26 @@ fn lifecycle(site: &mut Site) -> Result<()> {
     })
 }
 
-pub(crate) fn networkd(site: &mut Site) -> Result<()> {
+pub(crate) fn networkd(site: &mut BootedLab) -> Result<()> {
     site.use_manager(Daemon::Networkd)?;
     site.leaves_devices_alone(|site| site.guest.sh(&format!("{CATCH_ALL}; networkctl reload")).map(drop))?;
     lifecycle(site)
 }
 
 /// The control of `networkd`: without the package's file, the catch-all file takes our devices.
-pub(crate) fn networkd_conflict(site: &mut Site) -> Result<()> {
+pub(crate) fn networkd_conflict(site: &mut BootedLab) -> Result<()> {
     site.use_manager(Daemon::Networkd)?;
     site.guest.sh(&format!("{CATCH_ALL}; mv {NETWORKD_FILE} /root"))?;
     let result = site
         .resolve_conflict("systemctl restart systemd-networkd; sleep 5")
-        .and_then(|()| site.leaves_devices_alone(Site::restart_manager));
+        .and_then(|()| site.leaves_devices_alone(BootedLab::restart_manager));
     site.guest.sh(&format!(
         "rm -f /etc/systemd/network/00-*; mv /root/*.network {NETWORKD_FILE}; networkctl reload"
     ))?;
     result
 }
 
-pub(crate) fn network_manager(site: &mut Site) -> Result<()> {
+pub(crate) fn network_manager(site: &mut BootedLab) -> Result<()> {
     site.guest.sh(MANAGE_ALL)?;
     site.leaves_devices_alone(|site| site.use_manager(Daemon::NetworkManager))?;
     let states = site.guest.sh("nmcli -t -f DEVICE,STATE device | grep ^ov")?;
@@ -197,7 +197,7 @@ pub(crate) fn network_manager(site: &mut Site) -> Result<()> {
 }
 
 /// The control of `network_manager`: without the package's file, a profile can take the host's interface.
-pub(crate) fn network_manager_conflict(site: &mut Site) -> Result<()> {
+pub(crate) fn network_manager_conflict(site: &mut BootedLab) -> Result<()> {
     site.guest.sh(MANAGE_ALL)?;
     site.use_manager(Daemon::NetworkManager)?;
     site.guest.sh("nmcli connection add type ethernet con-name any autoconnect no")?;
@@ -205,7 +205,7 @@ pub(crate) fn network_manager_conflict(site: &mut Site) -> Result<()> {
     site.restart_manager()?;
     let result = site
         .resolve_conflict("nmcli --wait 0 connection up any ifname $(cd /sys/class/net; echo ov-*); sleep 5")
-        .and_then(|()| site.leaves_devices_alone(Site::restart_manager));
+        .and_then(|()| site.leaves_devices_alone(BootedLab::restart_manager));
     site.guest
         .sh(&format!("rm -f /etc/NetworkManager/conf.d/*overlay*; mv /root/*.conf {NETWORK_MANAGER_FILE}"))?;
     site.guest.sh("nmcli connection delete any")?;
@@ -215,7 +215,7 @@ pub(crate) fn network_manager_conflict(site: &mut Site) -> Result<()> {
 }
 
 /// dhcpcd has no directory for a file of ours, so it starts with a conflict.
-pub(crate) fn dhcpcd(site: &mut Site) -> Result<()> {
+pub(crate) fn dhcpcd(site: &mut BootedLab) -> Result<()> {
     site.use_manager(Daemon::Dhcpcd)?;
     site.resolve_conflict("sleep 2")?;
     lifecycle(site)

@@ -5,11 +5,11 @@ use anyhow::{Result, ensure};
 use crate::{
     guest::{CURRENT_DEB, PREVIOUS_DEB},
     pings::Pings,
-    site::Site,
+    site::BootedLab,
 };
 
 /// The versions that the running agent and the binaries of both units' processes report.
-fn versions(site: &Site) -> Result<Vec<String>> {
+fn versions(site: &BootedLab) -> Result<Vec<String>> {
     let script =
         "for unit in overlay overlay-docker; do /proc/$(systemctl show -P MainPID $unit)/exe --version; done";
     let output = site.guest.sh(script)?;
@@ -17,8 +17,8 @@ fn versions(site: &Site) -> Result<Vec<String>> {
     Ok(binaries.chain([site.status()?.version]).collect())
 }
 
-/// Starts with the latest release, and leaves the site as `Site::set_up` does.
-pub(crate) fn upgrade(site: &mut Site) -> Result<()> {
+/// Starts with the latest release, and leaves the site as `BootedLab::set_up` does.
+pub(crate) fn upgrade(site: &mut BootedLab) -> Result<()> {
     site.start_with_blue(PREVIOUS_DEB)?;
     let before = versions(site)?;
     ensure!(before == ["0.3.0"; 3], "{before:?}");
@@ -32,7 +32,7 @@ pub(crate) fn upgrade(site: &mut Site) -> Result<()> {
 }
 
 /// An upgrade of a version that has the DNS server.
-pub(crate) fn reinstall(site: &mut Site) -> Result<()> {
+pub(crate) fn reinstall(site: &mut BootedLab) -> Result<()> {
     let pings = Pings::start(site)?;
     site.guest.sh(&format!("dpkg -i {CURRENT_DEB}"))?;
     site.wait_working()?;
@@ -47,7 +47,7 @@ pub(crate) fn reinstall(site: &mut Site) -> Result<()> {
 }
 
 /// Removal keeps the containers connected, and `overlay uninstall` and a purge leave nothing.
-pub(crate) fn remove(site: &mut Site) -> Result<()> {
+pub(crate) fn remove(site: &mut BootedLab) -> Result<()> {
     const TRACES: &str = "pgrep -ax overlay || true
         ip -o link | grep ': ov' || true
         nft list ruleset | grep -i 'overlay\\|ov-' || true

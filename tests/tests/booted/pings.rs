@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Result, ensure};
 use overlay_lab::{Process, figure};
 
-use crate::site::{Site, WEB};
+use crate::site::{BootedLab, WEB};
 
 /// Echo requests from the peer's endpoint to `web`, ten per second.
 pub(crate) struct Pings {
@@ -19,7 +19,7 @@ pub(crate) struct Pings {
 
 impl Pings {
     /// Returns after the first reply.
-    pub(crate) fn start(site: &Site) -> Result<Self> {
+    pub(crate) fn start(site: &BootedLab) -> Result<Self> {
         let log = site.guest.dir.join("ping.log");
         let mut ping = site.client()?.command("ping");
         // `-O` prints the requests that have no reply yet, so the log has every sequence number.
@@ -30,7 +30,7 @@ impl Pings {
     }
 
     /// Reports the losses as a figure, and returns them.
-    pub(crate) fn finish(self, site: &Site, what: &str) -> Result<usize> {
+    pub(crate) fn finish(self, site: &BootedLab, what: &str) -> Result<usize> {
         let sent = self.wait_for_reply(site)?;
         let lost = sent - self.numbers("bytes from")?.range(..=sent).count();
         figure(what, "pings lost", format!("{lost} of {sent}"));
@@ -38,14 +38,14 @@ impl Pings {
     }
 
     /// Like `finish`, and fails if a packet was lost.
-    pub(crate) fn finish_without_loss(self, site: &Site, what: &str) -> Result<()> {
+    pub(crate) fn finish_without_loss(self, site: &BootedLab, what: &str) -> Result<()> {
         let lost = self.finish(site, what)?;
         ensure!(lost == 0, "{what}: {lost} pings were lost");
         Ok(())
     }
 
     /// Waits for the reply to a request that is sent from now on; returns its sequence number.
-    fn wait_for_reply(&self, site: &Site) -> Result<usize> {
+    fn wait_for_reply(&self, site: &BootedLab) -> Result<usize> {
         let next = self.numbers("")?.last().map_or(1, |last| last + 2);
         site.wait(|_| {
             let replied = self.numbers("bytes from")?.range(next..).next().copied();

@@ -3,16 +3,16 @@
 use anyhow::{Result, ensure};
 use overlay_lab::figure;
 
-use crate::site::Site;
+use crate::site::BootedLab;
 
 /// When each container was last started.
-fn start_times(site: &Site) -> Result<Vec<String>> {
+fn start_times(site: &BootedLab) -> Result<Vec<String>> {
     let times = site.guest.sh("docker inspect -f '{{.State.StartedAt}}' web app")?;
     Ok(times.lines().map(str::to_owned).collect())
 }
 
 /// Checks that the containers work after an operation that restarts them, and that no endpoint is left over.
-fn survives(site: &mut Site, operation: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
+fn survives(site: &mut BootedLab, operation: impl FnOnce(&mut BootedLab) -> Result<()>) -> Result<()> {
     let before = start_times(site)?;
     operation(site)?;
     site.wait_working()?;
@@ -29,21 +29,21 @@ fn survives(site: &mut Site, operation: impl FnOnce(&mut Site) -> Result<()>) ->
     site.check_units()
 }
 
-pub(crate) fn docker(site: &mut Site) -> Result<()> {
+pub(crate) fn docker(site: &mut BootedLab) -> Result<()> {
     survives(site, |site| site.guest.sh("systemctl restart docker").map(drop))
 }
 
-fn boot(site: &mut Site, what: &str) -> Result<()> {
+fn boot(site: &mut BootedLab, what: &str) -> Result<()> {
     site.guest.power_on(&site.lab.underlay.netns)?;
     // Docker takes minutes to start its containers. This starts nothing itself.
     site.guest.sh("systemctl is-system-running --wait || true")?;
-    site.wait(Site::check_blue)?;
+    site.wait(BootedLab::check_blue)?;
     let uptime = site.guest.sh("cut -d . -f 1 /proc/uptime")?;
     figure(what, "uptime when a container replies", format!("{} s", uptime.trim()));
     site.wait_for_addresses()
 }
 
-pub(crate) fn reboot(site: &mut Site) -> Result<()> {
+pub(crate) fn reboot(site: &mut BootedLab) -> Result<()> {
     survives(site, |site| {
         site.guest.shut_down()?;
         boot(site, "reboot")?;
@@ -54,7 +54,7 @@ pub(crate) fn reboot(site: &mut Site) -> Result<()> {
 }
 
 /// The power fails just after the agent has saved a change, and the guest returns with another address.
-pub(crate) fn power_cut(site: &mut Site) -> Result<()> {
+pub(crate) fn power_cut(site: &mut BootedLab) -> Result<()> {
     survives(site, |site| {
         // The test's own changes must be on the disk.
         site.guest.sh("sync; docker restart app")?;

@@ -42,7 +42,7 @@ const RUN: &str = "docker run -d --init --restart always";
 const SERVER: &str = "server /bin/httpd -f -h /www";
 
 /// The fields are dropped in this order, so the namespaces go last.
-pub(crate) struct Site {
+pub(crate) struct BootedLab {
     pub(crate) guest: Guest,
     pub(crate) router: Router,
     pub(crate) manager: Daemon,
@@ -51,7 +51,7 @@ pub(crate) struct Site {
     is_ready: bool,
 }
 
-impl Site {
+impl BootedLab {
     /// Creates the namespaces and the guest's disk.
     pub(crate) fn new() -> Result<Self> {
         let lab = LabBuilder::bare("booted", 1).gossip().forwarding().build();

@@ -45,13 +45,13 @@ tar -c . | docker import --change 'CMD ["db"]' - redis
 "#;
 
 /// Two hosts with Docker, Compose 2 and podman 5.
-struct Site {
+struct ComposeLab {
     upstream: Upstream,
     hosts: Standalone,
     name: String,
 }
 
-impl Site {
+impl ComposeLab {
     fn up(name: &str) -> Result<Self> {
         Self::on(Standalone::up(name)?, name)
     }

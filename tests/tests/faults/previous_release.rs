@@ -5,7 +5,7 @@ use std::{path::Path, thread, time::Duration};
 use overlay_lab::{Release, figure, run, scaled, wait_for};
 use overlay_tests::{
     connections::{
-        Connection, End, Listeners, Site, TIMEOUT, assert_alive, close, remove_broken, usage, vip,
+        Connection, End, Listeners, ServiceLab, TIMEOUT, assert_alive, close, remove_broken, usage, vip,
     },
     support::{addresses, container, wait_healthy},
 };
@@ -29,7 +29,7 @@ struct Group {
 }
 
 /// Opens 900 service connections and 100 direct ones. With `change_backends`, a hash of their ports then finds another backend.
-fn open_idle(site: &mut Site, first_port: u16, change_backends: bool) -> Vec<Group> {
+fn open_idle(site: &mut ServiceLab, first_port: u16, change_backends: bool) -> Vec<Group> {
     let mut listeners = Listeners::new(&site.lab, PORT);
     site.set_backends(&["c"]);
     let (mut direct, mut translated) = (Vec::new(), Vec::new());
@@ -60,7 +60,7 @@ fn open_idle(site: &mut Site, first_port: u16, change_backends: bool) -> Vec<Gro
 
 /// Replaces the binary on one node after the other, while 100 connections are busy. New connections must work after
 /// each node. Returns the busy connections that were lost.
-fn roll(site: &mut Site, mut busy: Vec<Connection>, binary: &Path, downgrade: bool) -> Vec<String> {
+fn roll(site: &mut ServiceLab, mut busy: Vec<Connection>, binary: &Path, downgrade: bool) -> Vec<String> {
     let paths = [site.internal_paths(PORT + 2), site.external_paths(PORT + 2)].concat();
     let mut listeners = Listeners::new(&site.lab, PORT + 2);
     thread::scope(|scope| {
@@ -90,7 +90,7 @@ fn roll(site: &mut Site, mut busy: Vec<Connection>, binary: &Path, downgrade: bo
     })
 }
 
-fn open_busy(site: &mut Site) -> Vec<Connection> {
+fn open_busy(site: &mut ServiceLab) -> Vec<Connection> {
     site.set_backends(&["b", "c"]);
     let mut listeners = Listeners::new(&site.lab, PORT + 1);
     let (internal, external) = (site.internal_paths(PORT + 1), site.external_paths(PORT + 1));
@@ -115,11 +115,11 @@ fn count_lost(when: &str, groups: &mut [Group], busy: Vec<String>) -> Vec<String
 
 fn upgrade_and_downgrade(lab: &str, change_backends: bool) {
     let Some(previous) = Release::E297773.binary(NAME) else { return };
-    let mut site = Site::new(lab, 3);
+    let mut site = ServiceLab::new(lab, 3);
     let current = site.lab.hosts[0].overlay.clone();
     site.lab.hosts.iter_mut().for_each(|host| host.overlay.clone_from(&previous));
     site.start();
-    let abi = |site: &Site| site.lab.hosts[0].status().expect("status")["abi"].take();
+    let abi = |site: &ServiceLab| site.lab.hosts[0].status().expect("status")["abi"].take();
     let previous_abi = abi(&site);
     let backends = if change_backends { "other backends" } else { "the same backends" };
     let busy = open_busy(&mut site);

@@ -10,7 +10,7 @@ use std::{
 
 use overlay_lab::{Netns, figure, full, hang_timeout, wait_for};
 use overlay_tests::{
-    connections::{End, Listeners, Site, TIMEOUT, assert_alive, node},
+    connections::{End, Listeners, ServiceLab, TIMEOUT, assert_alive, node},
     fleet::{Fleet, millis},
     support::{container, wait_healthy},
 };
@@ -39,7 +39,7 @@ fn exchange([one, other]: &[TcpStream; 2]) {
 #[test]
 fn connections_survive_firewall_reloads() {
     let reloads = if full() { 100 } else { 10 };
-    let mut site = Site::new("reloads", 2);
+    let mut site = ServiceLab::new("reloads", 2);
     site.lab.cluster.networks[0].options.push_str("egress = true\n");
     site.start();
     let (client, paths) = (&container(&site.lab, "a").netns, site.external_paths(80));

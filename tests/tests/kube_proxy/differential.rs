@@ -18,7 +18,7 @@ use self::{
     compare::compare,
     intended::INTENDED,
     observe::{Observation, observe},
-    site::{Setup, Site, XDP_NODE},
+    site::{ComparedCluster, Setup, XDP_NODE},
 };
 
 const NAME: &str = "differential::services_behave_as_with_kube_proxy";
@@ -30,7 +30,7 @@ fn services_behave_as_with_kube_proxy() -> Result<()> {
     raise_file_limit();
     let first = first_seed();
     let (setups, batches) = if full() { (&Setup::ALL[..], 50) } else { (&Setup::ALL[..4], 1) };
-    let sites = map_parallel(setups, setups.len(), |setup| Site::start(*setup, &program));
+    let sites = map_parallel(setups, setups.len(), |setup| ComparedCluster::start(*setup, &program));
     let sites = sites.into_iter().collect::<Result<Vec<_>>>()?;
 
     let (start, mut probes, mut failed, mut explained) =
@@ -59,7 +59,7 @@ fn services_behave_as_with_kube_proxy() -> Result<()> {
     let unexplained: usize = failed.values().sum();
     figure(NAME, "unexplained differences", unexplained);
     if let Some(seed) = failed.keys().next() {
-        sites[1..].iter().try_for_each(Site::print_drops)?;
+        sites[1..].iter().try_for_each(ComparedCluster::print_drops)?;
         bail!(
             "{unexplained} unexplained differences; resume with `cargo xtask test kube-proxy --seed {seed}`"
         );
@@ -70,11 +70,15 @@ fn services_behave_as_with_kube_proxy() -> Result<()> {
     for row in INTENDED.iter().filter(|_| full()) {
         ensure!(explained.contains_key(row.case), "no probe showed the intended difference {:?}", row.case);
     }
-    sites[1..].iter().try_for_each(Site::check_health)
+    sites[1..].iter().try_for_each(ComparedCluster::check_health)
 }
 
 /// The positive control: repeats a batch in one cluster, with one endpoint of one Service left out.
-fn detects_a_missing_endpoint(site: &Site, mut batch: Batch, reference: &[Observation]) -> Result<()> {
+fn detects_a_missing_endpoint(
+    site: &ComparedCluster,
+    mut batch: Batch,
+    reference: &[Observation],
+) -> Result<()> {
     let balanced = batch.probes.iter().zip(reference).find_map(|(probe, seen)| {
         let second = seen.new[0].iter().filter_map(observe::Seen::backend).nth(1)?;
         (!batch.services[probe.service].before.affinity).then_some((probe.service, second))

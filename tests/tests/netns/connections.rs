@@ -16,7 +16,7 @@ use std::{
 };
 
 use overlay_lab::{figure, full, wait_for};
-use overlay_tests::connections::{Client, Connection, Listeners, Site, TIMEOUT, close, usage};
+use overlay_tests::connections::{Client, Connection, Listeners, ServiceLab, TIMEOUT, close, usage};
 
 /// The port of the service that the cases use.
 const PORT: u16 = 80;
@@ -24,10 +24,10 @@ const PORT: u16 = 80;
 const MAX: usize = 1024;
 const MAX_EXTERNAL: usize = 256;
 
-type Case = (&'static str, fn(&mut Site));
+type Case = (&'static str, fn(&mut ServiceLab));
 
 /// Runs all cases, also after one has failed.
-fn run(site: &mut Site, cases: &[Case]) {
+fn run(site: &mut ServiceLab, cases: &[Case]) {
     let mut failed = Vec::new();
     for (name, case) in cases {
         let (start, before) = (Instant::now(), site.tcp_counter("RetransSegs"));
@@ -46,7 +46,7 @@ fn open(listeners: &mut Listeners, paths: &[(Client, SocketAddr)], count: usize)
     paths.map(|(client, to)| listeners.open(client, *to).expect("a connection")).collect()
 }
 
-fn wait_until_empty(site: &Site) {
+fn wait_until_empty(site: &ServiceLab) {
     for host in &site.lab.hosts {
         wait_for(&format!("{} has no connections", host.name), TIMEOUT, || usage(host).established == 0);
     }
@@ -54,7 +54,7 @@ fn wait_until_empty(site: &Site) {
 
 #[test]
 fn flows_that_look_alike_stay_apart() {
-    let mut site = Site::new("conntuples", 3);
+    let mut site = ServiceLab::new("conntuples", 3);
     tunnels::declare(&mut site.lab);
     audit::declare(&mut site.lab);
     site.start();
@@ -74,7 +74,7 @@ fn flows_that_look_alike_stay_apart() {
 
 #[test]
 fn idle_connections_outlast_short_ones() {
-    let mut site = Site::new("connidle", 2);
+    let mut site = ServiceLab::new("connidle", 2);
     if !full() {
         site.configure(MAX, MAX_EXTERNAL);
     }
@@ -91,7 +91,7 @@ fn idle_connections_outlast_short_ones() {
 
 #[test]
 fn small_table_refuses_expires_and_resizes() {
-    let mut site = Site::new("connsmall", 2);
+    let mut site = ServiceLab::new("connsmall", 2);
     site.configure(MAX, MAX_EXTERNAL);
     site.start();
     run(

@@ -12,8 +12,8 @@ use std::{
 use overlay_lab::{Host, figure, full, wait_for};
 use overlay_tests::{
     connections::{
-        Client, Connection, Entry, Listeners, Site, TIMEOUT, UdpServers, Unaccepted, assert_alive, close,
-        entries, usage, vip,
+        Client, Connection, Entry, Listeners, ServiceLab, TIMEOUT, UdpServers, Unaccepted, assert_alive,
+        close, entries, usage, vip,
     },
     support::{Drops, wait_healthy},
 };
@@ -52,14 +52,14 @@ impl Size {
 }
 
 /// `count` paths, of which half are the container's.
-fn mixed_paths(site: &Site, port: u16, count: usize) -> Vec<(Client, SocketAddr)> {
+fn mixed_paths(site: &ServiceLab, port: u16, count: usize) -> Vec<(Client, SocketAddr)> {
     let (internal, external) = (site.internal_paths(port), site.external_paths(port));
     let pairs = internal.into_iter().cycle().zip(external.into_iter().cycle());
     pairs.flat_map(<[_; 2]>::from).take(count).collect()
 }
 
 /// The resident memory of each agent, in KiB.
-fn memory(site: &Site) -> Vec<u64> {
+fn memory(site: &ServiceLab) -> Vec<u64> {
     let resident = |host: &Host| {
         let status = fs::read_to_string(format!("/proc/{}/status", host.agent_pid()?)).ok()?;
         status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
@@ -69,7 +69,7 @@ fn memory(site: &Site) -> Vec<u64> {
 
 /// Changes the backends and restarts the agents, while the traffic runs.
 struct Churn<'a> {
-    site: &'a mut Site,
+    site: &'a mut ServiceLab,
     traffic: &'a Traffic,
     changes: usize,
 }
@@ -115,7 +115,7 @@ impl Churn<'_> {
 }
 
 /// Runs the traffic and the churn. Returns the agents' memory after the last restart.
-fn soak(site: &mut Site, size: &Size) -> Vec<u64> {
+fn soak(site: &mut ServiceLab, size: &Size) -> Vec<u64> {
     let (traffic, start) = (Traffic::default(), Instant::now());
     let mut listeners = Listeners::new(&site.lab, LONG);
     let open = |(client, to): &(Client, SocketAddr)| listeners.open(client, *to).expect("a connection");
@@ -159,7 +159,7 @@ fn soak(site: &mut Site, size: &Size) -> Vec<u64> {
 }
 
 /// Waits until each node lists only established connections, and returns how many.
-fn settled_entries(site: &Site) -> Vec<usize> {
+fn settled_entries(site: &ServiceLab) -> Vec<usize> {
     let settled = |host: &Host| {
         let mut listed = Vec::new();
         wait_for(&format!("other entries expire on {}", host.name), TIMEOUT, || {
@@ -174,7 +174,7 @@ fn settled_entries(site: &Site) -> Vec<usize> {
 #[test]
 fn no_connection_is_lost_and_no_entry_is_left() {
     let size = Size::new();
-    let mut site = Site::new("soak", 2);
+    let mut site = ServiceLab::new("soak", 2);
     site.configure(size.table, size.table / 2);
     site.start();
     let first_resets = RESET_COUNTERS.map(|counter| site.tcp_counter(counter));

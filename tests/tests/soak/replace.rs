@@ -9,7 +9,7 @@ use std::{
 use nix::sys::socket::{setsockopt, sockopt::TcpRepair};
 use overlay_lab::{figure, full, wait_for};
 use overlay_tests::{
-    connections::{End, Listeners, Site, TIMEOUT, UdpServers, service, usage},
+    connections::{End, Listeners, ServiceLab, TIMEOUT, UdpServers, service, usage},
     fleet::{millis, percentile},
     support::{addresses, v4},
 };
@@ -27,7 +27,7 @@ fn vip(index: usize, port: u16) -> SocketAddr {
 }
 
 /// Leaves `count` established connections and as many UDP flows in the first node's table.
-fn fill(site: &Site, count: usize) {
+fn fill(site: &ServiceLab, count: usize) {
     for (port, first) in (1000..).zip((0..count).step_by(SOURCE_PORTS)) {
         let mut listeners = Listeners::new(&site.lab, port);
         let _bound = UdpServers::new(&site.lab, port);
@@ -45,7 +45,7 @@ fn fill(site: &Site, count: usize) {
 
 /// Returns the time from writing the cluster file until each service's UDP flow and new connections reach the new
 /// backend.
-fn replace(site: &mut Site, listeners: &mut Listeners, servers: &UdpServers) -> Duration {
+fn replace(site: &mut ServiceLab, listeners: &mut Listeners, servers: &UdpServers) -> Duration {
     let old = site.lab.cluster.services[1].endpoints[0].clone();
     let new = if old == "c" { "d" } else { "c" };
     // A reply is lost if its flow moves while it is in flight.
@@ -70,7 +70,7 @@ fn replace(site: &mut Site, listeners: &mut Listeners, servers: &UdpServers) -> 
     start.elapsed()
 }
 
-fn measure(site: &mut Site, table: &str) {
+fn measure(site: &mut ServiceLab, table: &str) {
     let (mut listeners, servers) = (Listeners::new(&site.lab, PORT), UdpServers::new(&site.lab, PORT));
     let mut times = [(); ROUNDS].map(|()| replace(site, &mut listeners, &servers));
     let [median, most] = [50, 100].map(|percent| millis(percentile(&mut times, percent)));
@@ -81,7 +81,7 @@ fn measure(site: &mut Site, table: &str) {
 
 #[test]
 fn all_traffic_moves_to_the_new_backends() {
-    let mut site = Site::new("soakreplace", 2);
+    let mut site = ServiceLab::new("soakreplace", 2);
     let services = (101..101 + SERVICES).map(|number| service(&format!("s{number}"), number, &["c"]));
     site.lab.cluster.services.extend(services);
     site.start();

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{Receive as _, docker::CONVERGE_TIMEOUT, figure, inside, until};
 use overlay_tests::dns::{is_answer, query};
 
-use super::{Site, example, podman};
+use super::{ComposeLab, example, podman};
 use crate::cli::{is_ours, refused, wait_reported};
 
 /// A script that prints PONG if it reaches Redis.
@@ -21,7 +21,7 @@ fn compose_and_podman_find_each_other_by_name() -> Result<()> {
     if !is_ours("plain::application::compose_and_podman_find_each_other_by_name") {
         return Ok(());
     }
-    let site = Site::up("byname")?;
+    let site = ComposeLab::up("byname")?;
     site.write_compose(&example())?;
     site.sh(0, "docker compose up -d web")?;
     site.prints(1, "overlay network list", "shop")?;
@@ -66,7 +66,7 @@ fn compose_and_podman_find_each_other_by_name() -> Result<()> {
 }
 
 /// The time until the first host's server knows a name.
-fn resolves_after(site: &Site, name: &str) -> Result<String> {
+fn resolves_after(site: &ComposeLab, name: &str) -> Result<String> {
     let start = Instant::now();
     let key = site.sh(0, "docker inspect -f '{{.NetworkSettings.SandboxKey}}' shop-web-1")?;
     let socket = inside(&site.engine(0)?.path(key), || UdpSocket::bind("0.0.0.0:0"))??;
@@ -81,13 +81,13 @@ fn resolves_after(site: &Site, name: &str) -> Result<String> {
 }
 
 /// Waits until the service `site` has a backend on each of these nodes.
-fn backends_are(site: &Site, nodes: &str) -> Result<()> {
+fn backends_are(site: &ComposeLab, nodes: &str) -> Result<()> {
     let list = "echo \"<$(overlay service show site | awk '$2 ~ /^shop.0/ { print $3 }' | sort | xargs)>\"";
     [0, 1].into_iter().try_for_each(|host| site.prints(host, list, &format!("<{nodes}>")))
 }
 
 /// Its services have the same names, and the label of the first project's database does not admit them.
-fn another_project(site: &Site) -> Result<()> {
+fn another_project(site: &ComposeLab) -> Result<()> {
     site.sh(0, "docker compose -p blog up -d web")?;
     let stranger = format!("docker compose -p blog exec web {PING}");
     site.sh(0, &stranger).err().context("another project reaches the database")?;
@@ -113,7 +113,7 @@ fn another_project(site: &Site) -> Result<()> {
     [0, 1].into_iter().try_for_each(|host| site.sh(host, "docker compose -p blog down -t 0").map(drop))
 }
 
-fn health_and_labels(site: &Site) -> Result<()> {
+fn health_and_labels(site: &ComposeLab) -> Result<()> {
     site.sh(0, "overlay service update site --select container-label:tier=front")?;
     let image = "tar -C /var/lib/app -c . | docker import --change 'CMD [\"web\"]' --change 'LABEL tier=front overlay.publish=8090:80 \
         overlay.allow-from=none com.docker.compose.project=shop com.docker.compose.service=web com.docker.compose.config-hash=1' - sly";
@@ -146,7 +146,7 @@ fn health_and_labels(site: &Site) -> Result<()> {
     site.prints(0, "overlay publish list", "no published")
 }
 
-fn faulty_labels(site: &Site) -> Result<()> {
+fn faulty_labels(site: &ComposeLab) -> Result<()> {
     let run = "docker run -d --network shop_default --dns 10.60.0.1";
     site.sh(0, &format!("{run} --name typo --label overlay.alow-from=web nginx; {run} --name odd --network-alias a..b nginx"))?;
     wait_reported(site.engine(0)?, "problems", &["typo", "is isolated", "did you mean"])?;

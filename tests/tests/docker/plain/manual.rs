@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use overlay_manual::{blocks, page};
 
-use super::{RESOLVER, Site, example};
+use super::{ComposeLab, RESOLVER, example};
 use crate::cli::{is_ours, refused, wait_reported};
 
 const CREATE: &str = "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf";
@@ -14,7 +14,7 @@ fn the_commands_of_the_manual_work() -> Result<()> {
     if !is_ours("plain::manual::the_commands_of_the_manual_work") {
         return Ok(());
     }
-    let site = Site::up("manual")?;
+    let site = ComposeLab::up("manual")?;
     site.write_compose(&example())?;
     site.sh(1, "docker compose up -d db").and_then(|_| site.sh(0, "docker compose up -d web"))?;
 
@@ -54,7 +54,7 @@ fn the_commands_of_the_manual_work() -> Result<()> {
     site.prints(1, "echo \"<$(overlay endpoint list | grep -c -e api -e shop-web || true)>\"", "<0>")
 }
 
-fn until_outside_client(site: &Site) -> Result<()> {
+fn until_outside_client(site: &ComposeLab) -> Result<()> {
     let fetch = ["timeout", "2", "busybox", "wget", "-qO-", "http://10.77.0.2:8082"];
     let page =
         overlay_lab::until("the label publishes a port", overlay_lab::docker::CONVERGE_TIMEOUT, || {
@@ -65,7 +65,7 @@ fn until_outside_client(site: &Site) -> Result<()> {
 }
 
 /// The network ends with its last engine.
-fn shortest_file(site: &Site, network: &str) -> Result<()> {
+fn shortest_file(site: &ComposeLab, network: &str) -> Result<()> {
     site.write_compose(&format!(
         "name: short\nservices:\n  a: {{ image: redis }}\n  b: {{ image: nginx, depends_on: [a] }}\n{network}"
     ))?;
@@ -76,7 +76,7 @@ fn shortest_file(site: &Site, network: &str) -> Result<()> {
     site.prints(0, "overlay network show net-10-62-0-0-24 2>&1 || true", "there is no network")
 }
 
-fn variations(site: &Site) -> Result<()> {
+fn variations(site: &ComposeLab) -> Result<()> {
     for (flags, name, shown) in [
         ("--subnet 10.64.0.0/24", "net-10-64-0-0-24", "10.64.0.0/24"),
         ("--subnet 10.64.0.0/24 --ipam-opt network=twin", "twin", "10.64.0.0/24"),
@@ -123,7 +123,7 @@ fn variations(site: &Site) -> Result<()> {
 }
 
 /// The range is smaller than a node's block, and has room for two containers.
-fn addresses(site: &Site) -> Result<()> {
+fn addresses(site: &ComposeLab) -> Result<()> {
     let flags = "--subnet 10.69.0.0/24 --ip-range 10.69.0.132/30 --aux-address a=10.69.0.132 --aux-address b=10.69.0.133";
     let mut found = Vec::new();
     for host in [0, 1] {
@@ -135,7 +135,7 @@ fn addresses(site: &Site) -> Result<()> {
     site.sh(0, "docker run --rm --network ranged --ip 10.69.0.32 nginx true").map(drop)
 }
 
-fn resolver_settings(site: &Site) -> Result<()> {
+fn resolver_settings(site: &ComposeLab) -> Result<()> {
     let run = |name: &str, flags: &str| {
         site.sh(1, &format!("docker run -d --name {name} --network red {flags} nginx"))
     };

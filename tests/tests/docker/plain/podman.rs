@@ -3,11 +3,11 @@
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{docker::CONVERGE_TIMEOUT, until};
 
-use super::{RESOLVER, Site};
+use super::{ComposeLab, RESOLVER};
 use crate::cli::wait_reported;
 
 /// Needs the network shop with the container `db` on the first host.
-pub(super) fn several_networks(site: &Site) -> Result<()> {
+pub(super) fn several_networks(site: &ComposeLab) -> Result<()> {
     let create = "podman network create -d overlay -o dns=true -o publish=true";
     site.sh(1, &format!("{create} front; {create} --dns {RESOLVER} back"))?;
     site.podman_run("--network front --name both --hostname both -p 8085:80", "web")?;
@@ -33,7 +33,7 @@ pub(super) fn several_networks(site: &Site) -> Result<()> {
 }
 
 /// Podman lists the servers in a random order, so each of them must know all names.
-fn with_bridges(site: &Site) -> Result<()> {
+fn with_bridges(site: &ComposeLab) -> Result<()> {
     // The first query of the bridge's first container.
     site.sh(1, &format!("podman network create --ipv6 --subnet 10.89.7.0/24 --dns {RESOLVER} local"))?;
     let first = "--network shop,local --name first --sysctl net.ipv4.conf.all.rp_filter=1";

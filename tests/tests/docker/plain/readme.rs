@@ -9,7 +9,7 @@ use overlay_lab::{
 };
 use overlay_manual::{blocks, hosts_of, page, section};
 
-use super::{RESOLVER, Site, example};
+use super::{ComposeLab, RESOLVER, example};
 use crate::{
     cli::{is_ours, wait_reported},
     standalone::Standalone,
@@ -25,7 +25,7 @@ const FETCH: &str = "timeout 2 busybox wget -qO-";
 const NAMES: [&str; 2] = ["web", "db"];
 
 /// Runs each line once on its hosts.
-fn type_in(site: &Site, block: &str) -> Result<()> {
+fn type_in(site: &ComposeLab, block: &str) -> Result<()> {
     let deploy = overlay_manual::root().join("deploy");
     for line in block.lines() {
         for &host in hosts_of(line) {
@@ -49,14 +49,14 @@ fn type_in(site: &Site, block: &str) -> Result<()> {
 }
 
 /// Checks that a port is open to an external client, which the server sees, and at 127.0.0.1.
-fn is_published(site: &Site, host: usize, port: u16) -> Result<()> {
+fn is_published(site: &ComposeLab, host: usize, port: u16) -> Result<()> {
     let fetch = format!("{FETCH} http://{}:{port}", site.engine(host)?.address);
     let page = until(&fetch, CONVERGE_TIMEOUT, || site.hosts.lab.underlay.netns.run(&["sh", "-c", &fetch]))?;
     ensure!(page.ends_with(" 10.77.0.254"), "{page}");
     site.prints(host, &format!("{FETCH} http://127.0.0.1:{port}"), " 10.")
 }
 
-fn check_plain_hosts(site: &Site) -> Result<()> {
+fn check_plain_hosts(site: &ComposeLab) -> Result<()> {
     site.prints(0, &format!("ip netns exec web {FETCH} http://db:5432"), "db")?;
     site.prints(1, &format!("ip netns exec db {FETCH} http://127.0.0.1:5433"), "db")?;
     site.sh(0, &format!("ip netns exec web {FETCH} http://db:5433"))
@@ -82,7 +82,7 @@ fn plain_hosts_and_then_compose() -> Result<()> {
     ensure!(
         plain.lines().count() <= 10 && !plain.contains('&') && !compose.contains('&') && file == example()
     );
-    let site = Site::on(Standalone::without_overlay("readme")?, "readme")?;
+    let site = ComposeLab::on(Standalone::without_overlay("readme")?, "readme")?;
     let first = site.engine(0)?;
     first.stop(StopSignal::Term)?;
     site.sh(0, "nft flush ruleset; echo 0 > /proc/sys/net/ipv4/ip_forward")?;

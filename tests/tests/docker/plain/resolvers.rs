@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs};
 use anyhow::{Result, ensure};
 use overlay_lab::{figure, map_parallel};
 
-use super::{RESOLVER, Site};
+use super::{ComposeLab, RESOLVER};
 use crate::cli::is_ours;
 
 const NAMES: [&str; 8] = [
@@ -47,7 +47,7 @@ fn resolvers_get_the_response_codes_of_dockers_dns() -> Result<()> {
     if !is_ours("plain::resolvers::resolvers_get_the_response_codes_of_dockers_dns") {
         return Ok(());
     }
-    let site = Site::up("codes")?;
+    let site = ComposeLab::up("codes")?;
     for host in [0, 1] {
         fs::write(site.engine(host)?.path("/run/work/lookup.c"), include_str!("lookup.c"))?;
         fs::write(site.engine(host)?.path("/run/work/look-up.sh"), SCRIPT)?;
@@ -76,7 +76,12 @@ fn resolvers_get_the_response_codes_of_dockers_dns() -> Result<()> {
 }
 
 /// The results in a bridge network, and in ours under Docker and under podman. There, the target is on the other host.
-fn results(site: &Site, network: &str, flags: &str, subnet: &str) -> Result<[BTreeMap<String, String>; 3]> {
+fn results(
+    site: &ComposeLab,
+    network: &str,
+    flags: &str,
+    subnet: &str,
+) -> Result<[BTreeMap<String, String>; 3]> {
     let bridge_flags = if network == "closed" { flags } else { "" };
     let bridged = subnet.replacen("10.6", "172.2", 1);
     let target = |name: &str, subnet: &str| {

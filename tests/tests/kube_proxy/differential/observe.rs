@@ -19,7 +19,7 @@ use rustix::io::Errno;
 
 use super::{
     batch::{Batch, FITS_MTU, MAX_ENDPOINTS, Probe},
-    site::{NODES, Place, Site},
+    site::{ComparedCluster, NODES, Place},
     spec::Spec,
 };
 
@@ -77,7 +77,7 @@ pub(super) struct Observation {
     pub(super) reopened: BTreeMap<Place, Option<Outcome>>,
 }
 
-pub(super) fn observe(site: &Site, batch: &Batch) -> Result<Vec<Observation>> {
+pub(super) fn observe(site: &ComparedCluster, batch: &Batch) -> Result<Vec<Observation>> {
     let service = |index: usize| batch.services[index].before.service(&batch.allocation(index));
     let (cluster, indexes) = (&site.cluster, 0..batch.services.len());
     let mut run = Run { site, batch, probes: batch.probes.iter().map(State::new).collect() };
@@ -106,7 +106,7 @@ pub(super) fn observe(site: &Site, batch: &Batch) -> Result<Vec<Observation>> {
 }
 
 struct Run<'a> {
-    site: &'a Site,
+    site: &'a ComparedCluster,
     batch: &'a Batch,
     probes: Vec<State<'a>>,
 }

@@ -100,13 +100,13 @@ impl Place {
     }
 }
 
-pub(super) struct Site {
+pub(super) struct ComparedCluster {
     pub(super) setup: Setup,
     backends: Vec<Backend>,
     pub(super) cluster: Cluster,
 }
 
-impl Site {
+impl ComparedCluster {
     pub(super) fn start(setup: Setup, kube_proxy: &Path) -> Result<Self> {
         let (name, network, mode) = match setup {
             Setup::Reference => ("kpref", PodNetwork::Bridge, Some(ProxyMode::Iptables)),

@@ -3,7 +3,7 @@
 use overlay_lab::{Host, Lab, Service, run, wait_for};
 use overlay_tests::{
     LabBuilder,
-    connections::{Site, TIMEOUT, service},
+    connections::{ServiceLab, TIMEOUT, service},
     support::addresses,
 };
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ fn runs(host: &Host) -> u64 {
     audit(host)["runs"].as_u64().expect("a number")
 }
 
-pub(super) fn nothing_was_repaired(site: &mut Site) {
+pub(super) fn nothing_was_repaired(site: &mut ServiceLab) {
     let before: Vec<u64> = site.lab.hosts.iter().map(runs).collect();
     for (host, before) in site.lab.hosts.iter().zip(before) {
         wait_for("an audit", TIMEOUT, || runs(host) > before);

@@ -9,7 +9,7 @@ use std::{thread, time::Duration};
 
 use overlay_lab::{figure, first_seed, full, wait_for};
 use overlay_tests::{
-    connections::{Site, service, usage},
+    connections::{ServiceLab, service, usage},
     support::{container, v4},
 };
 
@@ -46,7 +46,7 @@ allow_to = "none"
 
 #[test]
 fn what_survives_nf_conntrack_survives_our_table() {
-    let mut site = Site::new("conndiff", 2);
+    let mut site = ServiceLab::new("conndiff", 2);
     site.lab.cluster.services.push(service("udp", history::UDP_VIP, &["c"]));
     site.configure_with(4096, 1024, OUR_TIMEOUT);
     site.start();
@@ -75,7 +75,7 @@ fn what_survives_nf_conntrack_survives_our_table() {
 }
 
 /// What the sockets of each history receive, with our table and with netfilter's.
-fn run(site: &mut Site, histories: &[History]) -> [Vec<world::Received>; 2] {
+fn run(site: &mut ServiceLab, histories: &[History]) -> [Vec<world::Received>; 2] {
     site.set_backends(&["c"]);
     apply(&mut site.lab, String::new());
     let netfilter = Netfilter::new(NETFILTER_TIMEOUT);

@@ -6,7 +6,8 @@ use etherparse::PacketBuilder;
 use overlay_lab::{Host, Netns, Random, full, wait_for};
 use overlay_tests::{
     connections::{
-        BACKENDS, End, Entry, Listeners, Site, TIMEOUT, assert_alive, entries, node, published, usage, vip,
+        BACKENDS, End, Entry, Listeners, ServiceLab, TIMEOUT, assert_alive, entries, node, published, usage,
+        vip,
     },
     support::{addresses, container},
 };
@@ -58,7 +59,7 @@ fn flows(host: &Host) -> u64 {
     shown["tasks"].as_array().expect("backends").iter().filter_map(|backend| backend["flows"].as_u64()).sum()
 }
 
-pub(super) fn costs_no_connection(site: &mut Site) {
+pub(super) fn costs_no_connection(site: &mut ServiceLab) {
     site.set_backends(&["c"]);
     wait_until_empty(site);
     let mut listeners = Listeners::new(&site.lab, PORT);

@@ -9,7 +9,8 @@ use std::{
 use overlay_lab::{Host, full, run, wait_for};
 use overlay_tests::{
     connections::{
-        BACKENDS, Client, End, Listeners, Site, TIMEOUT, UdpServers, assert_alive, entries, node, usage, vip,
+        BACKENDS, Client, End, Listeners, ServiceLab, TIMEOUT, UdpServers, assert_alive, entries, node,
+        usage, vip,
     },
     support::{addresses, container},
 };
@@ -21,7 +22,7 @@ pub(super) fn short_connections() -> usize {
     if full() { 100_000 } else { 5 * MAX }
 }
 
-fn open_and_close_many(site: &Site, paths: impl FnOnce(u16) -> Vec<(Client, SocketAddr)>) {
+fn open_and_close_many(site: &ServiceLab, paths: impl FnOnce(u16) -> Vec<(Client, SocketAddr)>) {
     let mut listeners = Listeners::new(&site.lab, PORT + 1);
     for (number, (client, to)) in paths(PORT + 1).iter().cycle().take(short_connections()).enumerate() {
         let result = listeners.short(client, *to, End::varying(number));
@@ -29,7 +30,7 @@ fn open_and_close_many(site: &Site, paths: impl FnOnce(u16) -> Vec<(Client, Sock
     }
 }
 
-pub(super) fn idle_published_connections(site: &mut Site) {
+pub(super) fn idle_published_connections(site: &mut ServiceLab) {
     site.set_backends(&["c"]);
     let mut idle = open(&mut Listeners::new(&site.lab, PORT), &site.external_paths(PORT), 25);
     // Without its entry, a connection would go to another backend.
@@ -41,7 +42,7 @@ pub(super) fn idle_published_connections(site: &mut Site) {
 }
 
 /// To the backend, a later connection through the VIP from the same source port looks like the direct one.
-pub(super) fn idle_direct_connections(site: &mut Site) {
+pub(super) fn idle_direct_connections(site: &mut ServiceLab) {
     let mut listeners = Listeners::new(&site.lab, PORT);
     let mut direct = Vec::new();
     for (backend, family) in [("b", 0), ("b", 1), ("c", 0), ("c", 1)] {
@@ -74,7 +75,7 @@ fn wait_for_state(host: &Host, source: SocketAddr, expected: Option<&str>) {
     });
 }
 
-pub(super) fn states_are_listed(site: &mut Site) {
+pub(super) fn states_are_listed(site: &mut ServiceLab) {
     site.set_backends(&["c"]);
     let (host, backend) = (&site.lab.hosts[0], container(&site.lab, "c"));
     let connection = Listeners::new(&site.lab, PORT).open(&site.internal, vip(0, PORT)).expect("connected");
@@ -114,7 +115,7 @@ pub(super) fn states_are_listed(site: &mut Site) {
 }
 
 /// The backend's container vanishes without a FIN or a RST. Later cases cannot use `d`.
-pub(super) fn entries_of_a_removed_backend_expire(site: &mut Site) {
+pub(super) fn entries_of_a_removed_backend_expire(site: &mut ServiceLab) {
     wait_until_empty(site);
     let mut listeners = Listeners::new(&site.lab, PORT);
     let paths = [site.internal_paths(PORT), site.external_paths(PORT)].concat();

@@ -11,7 +11,9 @@ use std::{
 
 use overlay_lab::{Host, scaled, wait_for};
 use overlay_tests::{
-    connections::{Client, Connection, End, Listeners, Site, TIMEOUT, assert_alive, published, usage, vip},
+    connections::{
+        Client, Connection, End, Listeners, ServiceLab, TIMEOUT, assert_alive, published, usage, vip,
+    },
     support::{Drops, container, wait_healthy},
 };
 
@@ -48,7 +50,7 @@ fn fill(
     connections
 }
 
-pub(super) fn full_quota_refuses_only_external_clients(site: &mut Site) {
+pub(super) fn full_quota_refuses_only_external_clients(site: &mut ServiceLab) {
     site.set_backends(&["c"]);
     wait_until_empty(site);
     let (host, mut listeners) = (&site.lab.hosts[0], Listeners::new(&site.lab, PORT));
@@ -67,7 +69,7 @@ pub(super) fn full_quota_refuses_only_external_clients(site: &mut Site) {
     close(connections);
 }
 
-pub(super) fn full_table_refuses_until_connections_close(site: &mut Site) {
+pub(super) fn full_table_refuses_until_connections_close(site: &mut ServiceLab) {
     site.set_backends(&["b", "c"]);
     wait_until_empty(site);
     let (host, mut listeners) = (&site.lab.hosts[0], Listeners::new(&site.lab, PORT));
@@ -85,7 +87,7 @@ pub(super) fn full_table_refuses_until_connections_close(site: &mut Site) {
 }
 
 /// `status` reports refusals for 10 s.
-pub(super) fn status_recovers(site: &mut Site) {
+pub(super) fn status_recovers(site: &mut ServiceLab) {
     wait_healthy(&site.lab, Duration::from_secs(30));
 }
 
@@ -111,7 +113,7 @@ fn churn(listeners: &mut Listeners, paths: &[(Client, SocketAddr)], work: impl F
     });
 }
 
-pub(super) fn resizing_keeps_connections(site: &mut Site) {
+pub(super) fn resizing_keeps_connections(site: &mut ServiceLab) {
     site.set_backends(&["c"]);
     wait_until_empty(site);
     let mut listeners = Listeners::new(&site.lab, PORT);

@@ -4,7 +4,7 @@ use std::{fs, io::Write as _, net::Shutdown, process::Child, time::Duration};
 
 use overlay_lab::{Receive as _, uninterrupted, wait_for};
 use overlay_tests::{
-    connections::{Connection, End, Listeners, Site, TIMEOUT, assert_alive, usage, vip},
+    connections::{Connection, End, Listeners, ServiceLab, TIMEOUT, assert_alive, usage, vip},
     support::{Drops, addresses, container},
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,7 +24,7 @@ fn at_next_stop<T>(process: &Child, work: impl FnOnce() -> T) -> T {
 
 #[test]
 fn connections_that_open_during_a_migration_keep_their_backends() {
-    let mut site = Site::new("connmigrate", 2);
+    let mut site = ServiceLab::new("connmigrate", 2);
     site.configure_with(MAX, MAX_EXTERNAL, 20 * TIMEOUT.as_secs());
     site.start();
     let (mut listeners, client) = (Listeners::new(&site.lab, PORT), site.internal.clone());
@@ -69,7 +69,7 @@ fn connections_that_open_during_a_migration_keep_their_backends() {
 
 #[test]
 fn a_udp_flow_keeps_its_verdict_in_a_larger_table() {
-    let mut site = Site::new("connverdict", 2);
+    let mut site = ServiceLab::new("connverdict", 2);
     site.configure_with(MAX, MAX_EXTERNAL, 20 * TIMEOUT.as_secs());
     site.lab.cluster.policies = policy("endpoint:a", "allow_from = \"none\"");
     site.start();

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use overlay_lab::{Data, Lab, Receive as _, add_address};
 use overlay_tests::{
-    connections::{Client, Site},
+    connections::{Client, ServiceLab},
     support::container,
 };
 
@@ -17,11 +17,11 @@ pub(super) fn declare(lab: &mut Lab) {
     lab.declare_container(1, "green", "g", &ips).expect("declared");
 }
 
-pub(super) fn in_one_network(site: &mut Site) {
+pub(super) fn in_one_network(site: &mut ServiceLab) {
     assert_tunnels_work(&site.lab, "c", 10);
 }
 
-pub(super) fn between_routed_networks(site: &mut Site) {
+pub(super) fn between_routed_networks(site: &mut ServiceLab) {
     assert_tunnels_work(&site.lab, "g", 20);
 }
 

@@ -4,14 +4,16 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use overlay_lab::{Receive as _, full, scaled, uninterrupted};
 use overlay_tests::{
-    connections::{BACKENDS, Client, End, Listeners, Site, UdpServers, assert_alive, node, published, vip},
+    connections::{
+        BACKENDS, Client, End, Listeners, ServiceLab, UdpServers, assert_alive, node, published, vip,
+    },
     support::container,
 };
 
 use super::{PORT, close, open};
 
 /// The client is like a load balancer that proxies to two nodes. The backend sees the same tuple from both.
-pub(super) fn equal_ports_through_two_nodes(site: &mut Site) {
+pub(super) fn equal_ports_through_two_nodes(site: &mut ServiceLab) {
     let mut listeners = Listeners::new(&site.lab, PORT);
     // `b` is on the first of the two nodes, `c` on a third.
     for (backend, first_port) in [("b", 2000), ("c", 3000)] {
@@ -41,7 +43,7 @@ pub(super) fn equal_ports_through_two_nodes(site: &mut Site) {
     }
 }
 
-pub(super) fn short_connections_through_another_node(site: &mut Site) {
+pub(super) fn short_connections_through_another_node(site: &mut ServiceLab) {
     site.set_backends(&BACKENDS);
     let mut listeners = Listeners::new(&site.lab, PORT + 1);
     // Few ports, so that the kernel often chooses that of an open connection.
@@ -61,7 +63,7 @@ pub(super) fn short_connections_through_another_node(site: &mut Site) {
 }
 
 /// IPv4 has 65 536 fragment IDs, so about every seventh direct reply has the ID of an earlier, translated one.
-pub(super) fn direct_fragments_after_translated_ones(site: &mut Site) {
+pub(super) fn direct_fragments_after_translated_ones(site: &mut ServiceLab) {
     const LENGTH: usize = 2000;
     site.set_backends(&["c"]);
     let servers = UdpServers::new(&site.lab, PORT + 2);
@@ -85,7 +87,7 @@ pub(super) fn direct_fragments_after_translated_ones(site: &mut Site) {
 }
 
 /// The backend connects to its former client, with the same two ports.
-pub(super) fn reverse_of_a_reset_connection(site: &mut Site) {
+pub(super) fn reverse_of_a_reset_connection(site: &mut ServiceLab) {
     site.set_backends(&["c"]);
     let [client, backend] = ["b", "c"].map(|name| container(&site.lab, name));
     let [from, to] =

@@ -9,7 +9,9 @@ use overlay_lab::{Host, Netns, Receive as _, hang_timeout, map_parallel, wait_fo
 use overlay_model::paths::state;
 use overlay_tests::{
     LabBuilder,
-    connections::{Client, Listeners, Site, TIMEOUT, UdpServers, assert_alive, published, remove_broken},
+    connections::{
+        Client, Listeners, ServiceLab, TIMEOUT, UdpServers, assert_alive, published, remove_broken,
+    },
     frames::{VXLAN, udp4, vxlan_payload},
     support::{BLUE_VNI, RED, addresses, assert_connected, container, mac, start, v4},
 };
@@ -34,7 +36,7 @@ fn behind_bridge(host: &Host, bridge: &str, number: u8) -> (Netns, IpAddr) {
 
 #[test]
 fn a_connection_to_a_published_port_is_evaluated_by_its_client_and_backend() {
-    let mut site = Site::new("polnode", 2);
+    let mut site = ServiceLab::new("polnode", 2);
     site.lab.cluster.networks[0].options += "egress = true\n";
     site.lab.cluster.networks[1].subnets = vec!["10.2.0.0/24".into()];
     site.lab.cluster.networks[1].options =
@@ -115,10 +117,10 @@ fn wait_reported(host: &Host, words: &str) {
 
 #[test]
 fn an_edit_that_drains_a_backend_keeps_its_restrictions_and_a_second_interface_is_reported() {
-    let mut site = Site::new("poldrain", 2);
+    let mut site = ServiceLab::new("poldrain", 2);
     site.start();
     let _listeners = listen(&container(&site.lab, "c").netns);
-    let check = |site: &Site, expected: [bool; 2], when: &str| {
+    let check = |site: &ServiceLab, expected: [bool; 2], when: &str| {
         for (name, is_allowed) in ["a", "b"].into_iter().zip(expected) {
             let connects = connects(&container(&site.lab, name).netns, (v4(3), DB_PORT), is_allowed);
             assert_eq!(connects, is_allowed, "{name}, {when}");
@@ -203,7 +205,7 @@ fn a_container_bridge_is_no_nic_of_a_host_whose_address_is_on_a_bridge() {
 
 #[test]
 fn a_deleted_record_of_backends_is_reported_only_if_a_container_loses_restrictions() {
-    let mut site = Site::new("pollost", 2);
+    let mut site = ServiceLab::new("pollost", 2);
     site.start();
     apply(&mut site.lab, policy("web", "allow_from = \"endpoint:b\""));
     let is_loss_reported = |host: &mut Host| {

@@ -9,7 +9,7 @@ use std::{
 use overlay_lab::{Receive as _, hang_timeout, wait_for};
 use overlay_tests::{
     LabBuilder,
-    connections::{Client, Listeners, Site, TIMEOUT, assert_alive, usage, vip},
+    connections::{Client, Listeners, ServiceLab, TIMEOUT, assert_alive, usage, vip},
     support::{addresses, container, v4},
 };
 
@@ -85,7 +85,7 @@ fn a_first_policy_recognises_the_replies_of_a_udp_server() {
 #[test]
 fn entries_end_with_their_peer_and_an_audit_takes_no_room() {
     const MAX: usize = 64;
-    let mut site = Site::new("polpeers", 2);
+    let mut site = ServiceLab::new("polpeers", 2);
     site.configure(MAX, MAX);
     site.lab.cluster.policies = policy("endpoint:b", "allow_from = \"any 80-89\"");
     site.start();
@@ -96,7 +96,7 @@ fn entries_end_with_their_peer_and_an_audit_takes_no_room() {
         [("c", protected), ("d", protected), ("a", vip(0, 80))].map(|(from, to)| {
             listeners.open(&Client::new(&container(&site.lab, from).netns), to).expect("connected")
         });
-    let established = |site: &Site| usage(&site.lab.hosts[0]).established;
+    let established = |site: &ServiceLab| usage(&site.lab.hosts[0]).established;
     wait_for("the control: all three have entries", TIMEOUT, || established(&site) == 3);
     site.lab.cluster.endpoints.retain(|endpoint| endpoint.name.as_deref() != Some("d"));
     site.set_backends(&["c"]);

@@ -326,7 +326,7 @@ fn xdp_follows_path_mtus_next_hops_and_the_table_limit() {
 
 #[test]
 fn an_egress_flow_from_a_published_port_gets_its_replies() {
-    let mut site = connections::Site::new("xdpegress", 2);
+    let mut site = connections::ServiceLab::new("xdpegress", 2);
     site.lab.cluster.networks[0].options += "egress = true\n";
     site.lab.underlay.prepare_for_xdp("h1").expect("ethtool");
     site.lab.hosts[0].set_xdp(true).expect("set");
