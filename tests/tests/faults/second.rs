@@ -45,6 +45,10 @@ fn a_second_agent_on_the_same_pins_is_refused_with_the_pid_of_the_first() {
     assert_healthy(&lab);
     // Control: the same command succeeds once the first agent has stopped.
     lab.hosts[0].stop_agent().expect("stopped");
+    // Without the first agent's bindings, it would report them as lost.
+    let state = lab.hosts[0].dir.join("second/state");
+    fs::create_dir_all(&state).expect("created");
+    fs::copy(lab.hosts[0].state_dir().join("bindings.json"), state.join("bindings.json")).expect("copied");
     let log = fs::File::create(lab.hosts[0].dir.join("second.log")).expect("a file");
     let mut agent =
         second(&lab.hosts[0]).stdout(log.try_clone().expect("a file")).stderr(log).spawn().expect("ran");
