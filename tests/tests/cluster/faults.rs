@@ -171,6 +171,9 @@ fn apply(fleet: &mut Fleet, steps: &str) {
             (None, _) => container(&fleet.lab, place).netns.run(&words).map(drop),
         };
         done.expect(line);
+        if line.contains("update blue") && words.contains(&"--egress") {
+            answer::wait_for_egress(fleet);
+        }
     }
     if steps.contains(": overlay ") {
         wait_for_objects(fleet);

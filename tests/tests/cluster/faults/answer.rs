@@ -68,3 +68,10 @@ pub(super) fn wait_for_objects(fleet: &Fleet) {
     };
     wait_for("the hosts agree", TIMEOUT, || objects(0) == objects(1));
 }
+
+/// Waits for the first host's interface. Until it exists, a client fails at the same stage as with a fault.
+pub(super) fn wait_for_egress(fleet: &Fleet) {
+    wait_for("the host has its interface", TIMEOUT, || {
+        fleet.get::<Value>(0, "/v1/endpoints/host-h1").is_ok_and(|host| host["state"] == "ready")
+    });
+}
