@@ -37,7 +37,7 @@ pub enum Failure {
 /// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The first address.
+    /// The first preferred address, or else the first.
     pub address: IpAddr,
     /// The name that has it, which may include a search domain.
     pub name: String,
@@ -46,7 +46,12 @@ pub struct Found {
 }
 
 /// Looks up an address by the rules of a `resolv.conf`, in the calling thread's network namespace.
-pub fn lookup(resolv_conf: &[u8], name: &str, is_v4: bool) -> Result<Found, Failure> {
+pub fn lookup(
+    resolv_conf: &[u8],
+    name: &str,
+    is_v4: bool,
+    prefers: impl Fn(IpAddr) -> bool,
+) -> Result<Found, Failure> {
     let (config, _ignored_lines) = Config::parse_with_errors(resolv_conf);
     let domains = config.get_last_search_or_domain().take(MAX_DOMAINS).filter(|_| !name.ends_with('.'));
     let mut names: Vec<String> = domains.map(|domain| format!("{name}.{domain}")).collect();
@@ -56,7 +61,7 @@ pub fn lookup(resolv_conf: &[u8], name: &str, is_v4: bool) -> Result<Found, Fail
     let mut silent = None;
     for resolver in resolvers(resolv_conf) {
         for candidate in &names {
-            match ask(resolver, candidate, is_v4) {
+            match ask(resolver, candidate, is_v4, &prefers) {
                 Ok(address) => return Ok(Found { address, name: candidate.clone(), silent }),
                 Err(Failure::Silent(ip)) => {
                     (failure, silent) = (Failure::Silent(ip), silent.or(Some(ip)));
@@ -74,7 +79,12 @@ pub fn lookup(resolv_conf: &[u8], name: &str, is_v4: bool) -> Result<Found, Fail
     Err(failure)
 }
 
-fn ask(resolver: SocketAddr, name: &str, is_v4: bool) -> Result<IpAddr, Failure> {
+fn ask(
+    resolver: SocketAddr,
+    name: &str,
+    is_v4: bool,
+    prefers: impl Fn(IpAddr) -> bool,
+) -> Result<IpAddr, Failure> {
     let unknown = Failure::Unknown(resolver.ip());
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
@@ -94,7 +104,8 @@ fn ask(resolver: SocketAddr, name: &str, is_v4: bool) -> Result<IpAddr, Failure>
         };
         return Err(Failure::Refused(resolver.ip(), text));
     }
-    response.answers.iter().find_map(|record| record.data.ip_addr()).ok_or(unknown)
+    let addresses = response.answers.iter().filter_map(|record| record.data.ip_addr());
+    addresses.min_by_key(|ip| !prefers(*ip)).ok_or(unknown)
 }
 
 fn exchange(resolver: SocketAddr, query: &Message, timeout: Duration) -> Option<Message> {

@@ -45,6 +45,7 @@ pub(super) async fn resolve(
     client: &EndpointInfo,
     name: &str,
     is_in_dns: bool,
+    prefers: impl Fn(IpAddr) -> bool + Sync,
 ) -> Result<Result<Name, Unresolved>> {
     let [is_v4, is_v6] = ['.', ':'].map(|mark| container::addresses(client).any(|ip| ip.contains(mark)));
     let plain = |address, origin| Ok(Ok(Name { address, ipv6: None, origin, caveats: Vec::new() }));
@@ -66,7 +67,7 @@ pub(super) async fn resolve(
         let cause = Problem::new(NOT_RESOLVED, message, "");
         return Ok(Err(Unresolved { cause, silent: None }));
     }
-    let ask = |is_v4| namespace.enter(|| Ok(lookup(resolv_conf.text.as_bytes(), name, is_v4)));
+    let ask = |is_v4| namespace.enter(|| Ok(lookup(resolv_conf.text.as_bytes(), name, is_v4, &prefers)));
     let Found { address, name: found, silent } = match ask(is_v4)? {
         Ok(found) => found,
         Err(failure) => return Ok(Err(of_failure(&failure, from, name))),

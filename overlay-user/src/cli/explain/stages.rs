@@ -96,10 +96,10 @@ impl Client<'_> {
         }
         // Only a Swarm network has a label, and Docker resolves its names.
         let has_dns = path.network.dns || path.network.label.is_some();
-        let failure = match dns::resolve(self.agents, &path.from, name, has_dns).await? {
-            Ok(found) if directory.has_address(to, found.address) => {
-                return self.follow_name(to, found).await;
-            }
+        // Docker shuffles the addresses of all stacks that share a short name.
+        let is_meant = |ip| directory.has_address(to, ip);
+        let failure = match dns::resolve(self.agents, &path.from, name, has_dns, is_meant).await? {
+            Ok(found) if is_meant(found.address) => return self.follow_name(to, found).await,
             // Another driver's network may connect the two containers.
             Ok(Name { address, .. }) if directory.is_external(&address.to_string()) => {
                 let warning = format!("{from} resolves {name} to {address}, which was not tested");
@@ -177,7 +177,8 @@ impl Client<'_> {
     async fn follow_unknown(&mut self, to: &str) -> Result<Explanation> {
         let Directory { endpoints, dead_nodes, silent_agents, .. } = self.directory;
         if dns::is_domain(to) {
-            match dns::resolve(self.agents, container::local(endpoints, self.from)?[0], to, true).await? {
+            let client = container::local(endpoints, self.from)?[0];
+            match dns::resolve(self.agents, client, to, true, |_| true).await? {
                 Ok(name) => return self.follow_name(&name.address.to_string(), name).await,
                 Err(Unresolved { silent: None, .. }) if !dead_nodes.is_empty() => {}
                 Err(failure) => return self.follow_resolver(failure).await,
