@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use overlay_lab::{run, wait_for};
+use overlay_lab::{run, translation::wait_switched, wait_for};
 use overlay_tests::{
     LabBuilder,
     fleet::Fleet,
@@ -145,6 +145,7 @@ fn a_cluster_file_declares_public_addresses() {
         site
     });
     lab.start().expect("started");
+    wait_switched(&lab.hosts, 1).expect("loaded");
     let (one, other) = (&lab.containers[0], &lab.containers[1]);
     wait_for("the containers reach each other", CONVERGE_TIMEOUT, || one.netns.ping(other.ips[0]));
     let pair = Pair::open(&one.netns, (other.ips[0], 5001).into(), &listen(&other.netns, 5001));
