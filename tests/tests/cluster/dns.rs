@@ -162,7 +162,7 @@ fn policies_limit_only_forwarding(lab: &Lab, web: &Netns) -> Result<()> {
     let reason = "policy web denies 53/udp to 127.0.0.1";
     let printed = web.run(&["dig", "-r", "@10.1.0.1", OUTSIDE.0])?;
     ensure!(printed.contains(&format!("EDE: 18 (Prohibited): ({reason})")), "{printed}");
-    let found = web.enter(|| lookup(b"nameserver 10.1.0.1", OUTSIDE.0, true))?;
+    let found = web.enter(|| lookup(b"nameserver 10.1.0.1", OUTSIDE.0, true, |_| true))?;
     ensure!(matches!(&found, Err(Failure::Refused(_, text)) if text.ends_with(reason)), "{found:?}");
     Ok(())
 }
