@@ -24,7 +24,8 @@ const OF_CONTAINERS: [Fault; 12] = [
     fault("source_firewall", "routed through lo, which is down", ["web: ip link set lo down", "web 10.1.200.1", REMEDY]),
     fault("no_reply", "no longer has its address fd00:1::c8:2", ["db: ip addr del fd00:1::c8:2/64 dev eth0", "web fd00:1::c8:2 5432", "db: ip addr add fd00:1::c8:2/64 dev eth0 nodad"]),
     fault("large_packets_lost", "a qdisc whose burst", ["db: iptables -A INPUT -m length --length 1001:9000 -j DROP", TO_DB, "db: iptables -F"]),
-    fault("source_firewall", "routed to 10.10.20.1 on dead, which does not reply to ARP", ["web: ip link add dead type veth peer name far; web: ip link set far up; web: ip link set dead up; web: ip addr add 10.10.20.2/24 dev dead; web: ip route add 10.1.200.2 via 10.10.20.1", TO_DB, "web: ip link delete dead"]),
+    // If ARP gave up on the real client during the probe, that would fail with EHOSTUNREACH instead.
+    fault("source_firewall", "routed to 10.10.20.1 on dead, which does not reply to ARP", ["web: ip link add dead type veth peer name far; web: sysctl net/ipv4/neigh/dead/mcast_solicit=1000; web: ip link set far up; web: ip link set dead up; web: ip addr add 10.10.20.2/24 dev dead; web: ip route add 10.1.200.2 via 10.10.20.1", TO_DB, "web: ip link delete dead"]),
     fault("no_reply", "the policy of chain INPUT in table ip filter drops the probe", ["db: iptables -P INPUT DROP", TO_DB, REMEDY]),
     fault("no_reply", "comment \"no answers\") drops the reply", ["db: iptables -P INPUT ACCEPT; db: nft 'add table inet t { chain c { type filter hook output priority 0;ip protocol tcp drop comment \"no answers\";};}'", TO_DB, REMEDY]),
     fault("no_reply", "icmp_echo_ignore_all", ["db: nft delete table inet t; db: sysctl net/ipv4/icmp_echo_ignore_all=1", "web db", REMEDY]),
