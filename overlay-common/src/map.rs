@@ -98,7 +98,8 @@ map_type! {
         pub uplinks: [u32; MAX_UPLINKS],
         /// Our [alias](crate::alias); zero if there is none.
         pub alias: [u8; 4],
-        pad: u32,
+        /// Our [ID](crate::probe::NodeId), host order. Versions before 0.4.0 write 0, and do not read it.
+        pub id: u32,
     } size 64 + 4 * MAX_UPLINKS, align 8
 }
 
@@ -126,7 +127,7 @@ impl NodeConfig {
             flags: 0,
             uplinks: [0; MAX_UPLINKS],
             alias: [0; 4],
-            pad: 0,
+            id: 0,
         }
     }
 

@@ -14,6 +14,9 @@
 //!
 //! A request may also ask whether the other node accepts a network's packets without outer headers. Earlier versions
 //! reflect the question unanswered, which means no.
+//!
+//! A challenge asks whether a host is a certain node. It has that node's alias and ID, which only members know. The node
+//! replies even if its maps lack the sender, and straight to the sender's socket. Any other host drops the challenge.
 
 use core::net::Ipv4Addr;
 
@@ -27,11 +30,35 @@ pub use crate::deprecated::probe::*;
 use crate::{
     Vni,
     header::{Eth, Header as _},
+    map::NodeConfig,
     vxlan::{self, OuterV4, OuterV6},
 };
 
 /// The IEEE 802 local experimental EtherType, which means nothing to containers.
 const ETHERTYPE: [u8; 2] = [0x88, 0xb5];
+
+/// Tells a node from other hosts with its name or address, and from itself before a reboot. Zero means none.
+#[repr(transparent)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeId([u8; 3]);
+
+impl NodeId {
+    /// The ID of the versions before 0.4.0.
+    pub const NONE: Self = Self([0; 3]);
+
+    /// The ID in the lowest 24 bits of a number.
+    #[inline(always)]
+    pub const fn from_bits(bits: u32) -> Self {
+        let [a, b, c, _] = bits.to_le_bytes();
+        Self([a, b, c])
+    }
+
+    /// The ID as a number.
+    #[inline(always)]
+    pub const fn to_bits(self) -> u32 {
+        u32::from_le_bytes([self.0[0], self.0[1], self.0[2], 0])
+    }
+}
 
 /// The inner frame of a probe.
 #[repr(C)]
@@ -41,11 +68,12 @@ pub struct Probe {
     direct_vni: [u8; 4],
     /// Nonzero in a reply from a node that routes that network directly: 1 from 0.2.0, else `AVOIDS_FIREWALLS`.
     accepts_direct: u8,
-    pad: [u8; 3],
+    /// The ID of the `responder`.
+    responder_id: NodeId,
     /// In a reply, the [alias](crate::alias) of the node that sent it; zero before 0.3.0.
     responder: [u8; 4],
     ethertype: [u8; 2],
-    /// `REQUEST` or `REPLY`.
+    /// `REQUEST`, `REPLY` or `CHALLENGE`.
     kind: [u8; 2],
     /// The UDP port of the requesting socket, big-endian.
     port: [u8; 2],
@@ -59,6 +87,8 @@ const AVOIDS_FIREWALLS: u8 = 2;
 const REQUEST: [u8; 2] = [0, 1];
 /// A probe reply.
 const REPLY: [u8; 2] = [0, 2];
+/// A challenge.
+const CHALLENGE: [u8; 2] = [0, 3];
 
 impl Probe {
     /// Creates a request from the socket with this UDP port.
@@ -66,13 +96,39 @@ impl Probe {
         Self {
             direct_vni: [0; 4],
             accepts_direct: 0,
-            pad: [0; 3],
+            responder_id: NodeId::NONE,
             responder: [0; 4],
             ethertype: ETHERTYPE,
             kind: REQUEST,
             port: port.to_be_bytes(),
             number: number.to_be_bytes(),
         }
+    }
+
+    /// Creates a challenge for a node.
+    pub const fn challenge(alias: Ipv4Addr, id: NodeId, number: u64) -> Self {
+        Self { kind: CHALLENGE, responder: alias.octets(), responder_id: id, ..Self::new(0, number) }
+    }
+
+    /// Whether it is a challenge for this node.
+    #[inline(always)]
+    pub fn challenges(&self, config: &NodeConfig) -> bool {
+        (self.ethertype, self.kind) == (ETHERTYPE, CHALLENGE)
+            && self.responder == config.alias
+            && self.responder_id.to_bits() == config.id
+    }
+
+    /// Turns the request into this node's reply.
+    #[inline(always)]
+    pub const fn reply_as(&mut self, config: &NodeConfig) {
+        self.make_reply();
+        self.set_responder(config.alias);
+        self.responder_id = NodeId::from_bits(config.id);
+    }
+
+    /// The ID of the node that has replied.
+    pub const fn responder_id(&self) -> NodeId {
+        self.responder_id
     }
 
     /// Makes the request ask whether the other node routes a network directly.
@@ -153,6 +209,7 @@ impl Probe {
         let mut bytes = [0; Self::LEN];
         bytes[..4].copy_from_slice(&self.direct_vni);
         bytes[4] = self.accepts_direct;
+        bytes[5..8].copy_from_slice(&self.responder_id.0);
         bytes[8..12].copy_from_slice(&self.responder);
         bytes[12..14].copy_from_slice(&self.ethertype);
         bytes[14..16].copy_from_slice(&self.kind);

@@ -27,8 +27,8 @@ pub(crate) use self::{
         refund_rate, set_copies, submit_snooped,
     },
     network::{
-        Network, config, endpoint, fdb, fdb_of_word, is_foreign_frame, is_net, member, membership, multipath,
-        neigh, net, network, port, route, vtep, wireguard,
+        Network, config, endpoint, fdb, fdb_of_word, is_foreign_frame, is_net, is_vtep, member, membership,
+        multipath, neigh, net, network, port, route, vtep, wireguard,
     },
     policy::{count_hit, is_peer, rule},
     published::published,

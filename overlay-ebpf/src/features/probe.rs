@@ -26,17 +26,23 @@ use crate::{
 };
 
 stage!(
-    /// Handles a frame from a cluster member with the reserved VNI, whose outer headers are in `Context::outer`.
+    /// Handles a frame with the reserved VNI, whose outer headers are in `Context::outer`.
     #[symbol(probe_receive)]
     pub(crate) fn receive(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, DropReason> {
         let outer = &cx.get()?.outer;
         let outer = &Outer { inner: outer.inner & MAX_OFFSET, ip_len: outer.ip_len & MAX_OFFSET, ..*outer };
+        let config = maps::config()?;
+        let is_challenge = pkt.copy::<Probe>(outer.inner).is_some_and(|probe| probe.challenges(config));
+        if !is_challenge && !maps::is_vtep(outer.src) {
+            return Err(DropReason::UnknownVtep);
+        }
         pkt.pull(outer.inner + Probe::LEN)?;
         let probe = pkt.at::<Probe>(outer.inner)?;
         let agent_port = probe.port_be();
         match probe.is_request() {
             Some(true) => reply(pkt, outer),
             Some(false) => to_agent(pkt, outer, agent_port),
+            None if is_challenge => reply_to_challenge(pkt, outer),
             None => checksum_probe(pkt, outer),
         }
     }
@@ -47,11 +53,21 @@ stage!(
 fn reply(pkt: &mut Skb, outer: &Outer) -> Result<Verdict, DropReason> {
     let config = maps::config()?;
     let probe = pkt.at_mut::<Probe>(outer.inner)?;
-    probe.make_reply();
-    probe.set_responder(config.alias);
+    probe.reply_as(config);
     if maps::is_direct_net(probe.direct_vni()) {
         probe.accept_direct();
     }
+    send_back(pkt, outer)
+}
+
+/// Replies to a challenge at its source port, because the sender's programs drop the VXLAN of a node that they consider
+/// dead.
+#[inline(always)]
+fn reply_to_challenge(pkt: &mut Skb, outer: &Outer) -> Result<Verdict, DropReason> {
+    pkt.at_mut::<Probe>(outer.inner)?.make_reply();
+    let udp = outer.inner - VxlanHdr::LEN - UdpHdr::LEN;
+    let ports = pkt.copy::<Ports>(udp).ok_or(DropReason::Malformed)?;
+    pkt.overwrite(udp, Ports { src: ports.dst, dst: ports.src })?;
     send_back(pkt, outer)
 }
 

@@ -180,11 +180,17 @@ pub(crate) fn member(vni: u32, vtep: Ip16) -> Result<&'static Member, DropReason
     if let Some(member) = membership(vni, vtep) {
         return Ok(member);
     }
-    // SAFETY: as in `port`.
-    if unsafe { MEMBERS.get(MemberKey::new(0, vtep)) }.is_none() {
+    if !is_vtep(vtep) {
         return Err(DropReason::UnknownVtep);
     }
     Err(if is_net(vni) { DropReason::VtepNotInVni } else { DropReason::UnknownVni })
+}
+
+/// Whether an address is the VTEP of a cluster member.
+#[inline(always)]
+pub(crate) fn is_vtep(vtep: Ip16) -> bool {
+    // SAFETY: as in `port`.
+    unsafe { MEMBERS.get(MemberKey::new(0, vtep)) }.is_some()
 }
 
 /// A VTEP's membership of a network, if there is one.

@@ -46,8 +46,7 @@ stage!(
             }
             let probe = pkt.at_mut::<Probe>(OuterV4::LEN)?;
             if probe.is_request() == Some(true) {
-                probe.make_reply();
-                probe.set_responder(config.alias);
+                probe.reply_as(config);
                 return send_back(pkt);
             }
             // The anchor probe of another node seems to come from this one.

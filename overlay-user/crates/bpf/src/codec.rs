@@ -7,6 +7,7 @@ use overlay_common::{
     Ip16, MacAddr, Vni,
     map::{self, Prefix, Slice},
     policy::Lists,
+    probe::NodeId,
     vxlan,
 };
 use overlay_model::{
@@ -27,6 +28,7 @@ pub(super) fn node(entry: &NodeEntry) -> map::NodeConfig {
     (config.anchor_v4, config.anchor_v6) = (index(entry.anchors.v4), index(entry.anchors.v6));
     config.mac = entry.mac;
     config.alias = entry.alias.octets();
+    config.id = entry.id.to_bits();
     for (slot, uplink) in config.uplinks.iter_mut().zip(&entry.uplinks) {
         *slot = uplink.0;
     }
@@ -47,6 +49,7 @@ pub(super) fn decode_node(config: map::NodeConfig) -> Option<NodeEntry> {
         underlay: Ifindex(config.underlay),
         mac: config.mac,
         alias: config.alias.into(),
+        id: NodeId::from_bits(config.id),
         udp_port: config.udp_port(),
         anchors: Anchors { v4: device(config.anchor_v4), v6: device(config.anchor_v6) },
         uplinks: config.uplinks.into_iter().filter_map(device).collect(),

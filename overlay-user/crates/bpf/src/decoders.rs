@@ -37,6 +37,7 @@ pub fn fdb(fdb: map::Fdb) -> Option<map::Fdb> {
 pub fn vtep(vtep: &vxlan::Vtep) -> vxlan::Vtep {
     let node = NodeEntry {
         alias: overlay_common::alias::NONE,
+        id: overlay_common::probe::NodeId::NONE,
         vtep_v4: Some(Ipv4Addr::LOCALHOST),
         vtep_v6: Some(Ipv6Addr::LOCALHOST),
         underlay: Ifindex(1),

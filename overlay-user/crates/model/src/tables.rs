@@ -16,7 +16,7 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net};
-use overlay_common::{MacAddr, Vni, policy::Rule};
+use overlay_common::{MacAddr, Vni, policy::Rule, probe::NodeId};
 
 pub use self::hook::{Hook, Program};
 use self::policy::{PolicyId, PortPolicy};
@@ -127,6 +127,8 @@ pub struct NodeEntry {
     pub vtep_v6: Option<Ipv6Addr>,
     /// Its [alias](overlay_common::alias).
     pub alias: Ipv4Addr,
+    /// The ID in its probe replies.
+    pub id: NodeId,
     /// Its underlay device.
     pub underlay: Ifindex,
     /// The MAC address of the underlay device.

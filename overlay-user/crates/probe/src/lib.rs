@@ -9,6 +9,7 @@ mod deprecated;
 mod direct;
 mod echo;
 mod frames;
+mod identity;
 mod path;
 mod paths;
 pub mod perf;
@@ -23,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use overlay_common::probe::NodeId;
 use overlay_model::{
     cluster::Vteps,
     tables::{
@@ -45,6 +47,7 @@ use self::{
 };
 pub use self::{
     echo::{FLOWS, Quality},
+    identity::{Responder, node_id},
     path::{PathStatus, ProbeSpec},
 };
 
@@ -72,6 +75,8 @@ pub struct Probes(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     paths: Mutex<Paths<IpAddr>>,
+    /// Who has last replied on each path.
+    responders: Mutex<BTreeMap<IpAddr, Responder>>,
     direct: Mutex<DirectPaths>,
     own: Mutex<Option<Vteps>>,
     /// The output devices of each multipath route. The kernel would send all probes through one.
@@ -89,6 +94,7 @@ impl Probes {
     pub fn set(&self, own: Vteps, specs: &BTreeMap<IpAddr, ProbeSpec>) {
         *lock(&self.0.own) = Some(own);
         lock(&self.0.paths).set(specs);
+        lock(&self.0.responders).retain(|vtep, _| specs.contains_key(vtep));
     }
 
     /// Sets the output devices of the multipath routes, which the echoes use in turn.
@@ -177,6 +183,13 @@ impl Probes {
         }
     }
 
+    /// Like `reaches`. Returns whether the reply may come from this node.
+    pub async fn reaches_node(&self, vtep: IpAddr, node: Responder) -> bool {
+        self.reaches(&[vtep]).await;
+        let reply = lock(&self.0.responders).get(&vtep).copied();
+        reply.map_or(node.id == NodeId::NONE, |reply| node.matches(reply))
+    }
+
     /// Waits until a result changes.
     pub async fn changed(&self) {
         self.0.changed.notified().await;
@@ -216,8 +229,9 @@ impl Probes {
                     lock(&self.0.direct).record_reply(serial, answer, monotonic());
                 }
                 Reply { vtep, packet, responder } = sockets.reply() => {
-                    if let Some(alias) = responder {
-                        lock(&self.0.paths).record_responder(vtep, alias, began.elapsed());
+                    if let Some(responder) = responder {
+                        lock(&self.0.responders).insert(vtep, responder);
+                        lock(&self.0.paths).record_responder(vtep, responder.alias, began.elapsed());
                     }
                     lock(&self.0.paths).record_reply(vtep, packet, began.elapsed());
                     self.0.replies.send_modify(|replies| *replies += 1);

@@ -21,7 +21,7 @@ use rustix::net::{
 use tokio::{io::ReadBuf, net::UdpSocket};
 
 use super::{
-    FLOWS, Tunnel,
+    FLOWS, Responder, Tunnel,
     direct::{Answer, Request},
     frames::{self, VXLAN},
     path::{MIN_LENGTH, Packet},
@@ -33,7 +33,7 @@ const UDP_NO_CHECK6_RX: libc::c_int = 102;
 const UDP_NO_CHECK6_TX: libc::c_int = 101;
 
 /// The bytes of a reply that are read.
-const REPLY: usize = VXLAN + Probe::LEN;
+pub(super) const REPLY: usize = VXLAN + Probe::LEN;
 
 /// The bits of a direct probe's serial number: enough for 20 years at the highest rate.
 const SERIAL_BITS: u32 = 40;
@@ -95,8 +95,8 @@ setsockopt_impl!(
 pub(super) struct Reply {
     pub(super) vtep: IpAddr,
     pub(super) packet: Packet,
-    /// The alias of the node that has replied.
-    pub(super) responder: Option<Ipv4Addr>,
+    /// The node that has replied.
+    pub(super) responder: Option<Responder>,
 }
 
 /// The sockets that send probes and receive the replies.
@@ -218,7 +218,8 @@ impl Sockets {
                 receive(self.frames.iter().chain([&self.datagrams]).flat_map(Pair::sockets)).await;
             // A checksum probe returns as it was sent.
             let Some(probe) = start.last_chunk::<{ Probe::LEN }>().map(Probe::of) else { continue };
-            let (number, responder) = (probe.number(), probe.responder());
+            let number = probe.number();
+            let responder = probe.responder().map(|alias| Responder { alias, id: probe.responder_id() });
             let value = number as u16;
             let kinds = [Packet::Echo(value), Packet::Mtu(value), Packet::Checksum, Packet::Anchor];
             if let Some(packet) = kinds.into_iter().find(|packet| self.number(vtep, *packet) == number) {
@@ -286,7 +287,7 @@ async fn receive(sockets: impl Iterator<Item = &UdpSocket> + Clone) -> ([u8; REP
 }
 
 /// Opens a socket that never fragments, so that a probe above the path MTU is lost.
-fn open_mtu_socket(ip: IpAddr) -> io::Result<UdpSocket> {
+pub(super) fn open_mtu_socket(ip: IpAddr) -> io::Result<UdpSocket> {
     let socket = Unready::bind((ip, 0))?;
     socket.set_nonblocking(true)?;
     if ip.is_ipv4() {

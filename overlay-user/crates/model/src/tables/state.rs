@@ -7,6 +7,7 @@ use std::{
 
 use arcstr::ArcStr;
 use ipnet::IpNet;
+use overlay_common::probe::NodeId;
 
 use crate::{
     cluster::{Cluster, Endpoint, EndpointId, Network, Node, NodePort, SourceError},
@@ -100,6 +101,8 @@ pub struct State {
     admits_routed_clients: bool,
     /// Whether the allowed connections of the local containers are reported.
     is_recording: bool,
+    /// The ID in this node's probe replies.
+    pub id: NodeId,
     /// The ports that XDP balances, and whether TC does.
     xdp_ports: PublishedPorts,
     balances_in_tc: bool,
@@ -150,6 +153,7 @@ impl State {
             is_recording: false,
             xdp_ports: PublishedPorts::new(),
             balances_in_tc: false,
+            id: NodeId::NONE,
             taken_ports: Vec::new(),
             source_error: None,
             keys: Vec::new(),

@@ -79,6 +79,7 @@ fn routes<'n>(pairs: impl Iterator<Item = &'n (u32, u8)>) -> BTreeMap<(Vni, IpNe
 
 fn node() -> impl Strategy<Value = NodeEntry> {
     (0..2_u16).prop_map(|port| NodeEntry {
+        id: overlay_common::probe::NodeId::NONE,
         alias: overlay_common::alias::NONE,
         vtep_v4: Some([10, 88, 0, 9].into()),
         vtep_v6: None,

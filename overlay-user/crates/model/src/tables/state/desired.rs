@@ -137,6 +137,7 @@ impl State {
             vtep_v4: underlay.vteps.v4(),
             vtep_v6: underlay.vteps.v6(),
             alias: alias::of(&self.node_name),
+            id: self.id,
             underlay: underlay.ifindex,
             mac: underlay.mac,
             udp_port: self.udp_port,
