@@ -6,6 +6,7 @@ mod capture;
 mod check;
 mod cluster;
 mod commands;
+mod confirmation;
 mod connections;
 mod container;
 #[cfg(feature = "decoders")]

@@ -26,14 +26,17 @@ pub(super) use self::{
 use super::clock::unix_time;
 
 const MAX_NOTES: usize = 64;
+/// Maximum number of lost edits that `status` lists.
+const MAX_LOST_EDITS: usize = 8;
 
 /// Collects the problems that the other parts report.
 pub(super) struct Health {
     history: History,
     /// Set through the API, for example for a Docker network that the agent refused.
     notes: Vec<types::Problem>,
-    /// At most one for each code.
+    /// At most one for each code, except for lost edits.
     problems: Vec<Problem>,
+    lost_edits: Vec<Problem>,
     connection_limits: ConnectionLimits,
     pub(super) tasks: Tasks,
 }
@@ -45,6 +48,7 @@ impl Health {
             history: History::open(state_dir),
             notes: Vec::new(),
             problems: Vec::new(),
+            lost_edits: Vec::new(),
             connection_limits: ConnectionLimits::default(),
             tasks: Tasks::default(),
         }
@@ -101,6 +105,27 @@ impl Health {
                 format!("{}; endpoint {client} has the most, and is refused first", problem.message);
         }
         self.update(ProblemCode::TableFull, problem);
+    }
+
+    /// Adds the new ones among the lost edits to the history, and reports the latest.
+    pub(super) fn set_lost_edits(&mut self, edits: Vec<Problem>) {
+        for edit in edits.iter().filter(|edit| !self.lost_edits.contains(edit)) {
+            tracing::warn!("{}; {}", edit.message, edit.fix);
+            self.history.record(
+                unix_time(),
+                ChangeKind::Agent,
+                "edit",
+                "lost",
+                format!("{}; {}", edit.message, edit.fix),
+            );
+        }
+        self.clear(ProblemCode::EditLost);
+        self.problems.extend(edits.iter().rev().take(MAX_LOST_EDITS).cloned());
+        if edits.len() > MAX_LOST_EDITS {
+            let message = format!("{} earlier edits have lost too", edits.len() - MAX_LOST_EDITS);
+            self.problems.push(Problem::new(ProblemCode::EditLost, message));
+        }
+        self.lost_edits = edits;
     }
 
     /// Replaces the notes and logs the new ones.

@@ -119,11 +119,12 @@ impl Agent {
         let reconciler = Reconciler::new(datapath)?;
         let keys = PrivateKeys::open(&paths.state_dir)?;
         let keys = if capabilities.rotates_keys { keys } else { keys.declared() };
-        let state = State::new(config.node.name.clone(), config.vxlan.port)
+        let mut state = State::new(config.node.name.clone(), config.vxlan.port)
             .with_setup(Setup::of(config.cluster.engine.name(), env::var_os(PLUGIN_ROOT_VARIABLE).is_some()))
             .with_tc_balancing(config.node.tc_load_balancing)
             .with_public_address(config.node.public_address.and_then(PublicAddress::address))
             .with_routed_clients(config.firewall.routed_clients);
+        state.id = overlay_probe::node_id(&paths.pin_dir);
         let mut state = if capabilities.announces_nodes { state.published() } else { state };
         state.set_keys(keys.public());
         let encryption = Encryption::new(keys, config.encryption);
@@ -162,7 +163,7 @@ impl Agent {
         let probes = self.underlay.probes().clone();
         let links = self.host.links().await.context("cannot list the network devices")?;
         let devices = links.into_values().map(|link| link.name).collect();
-        let node = LocalNode { status: self.node_status(), devices, probes };
+        let node = LocalNode { id: self.state.id, status: self.node_status(), devices, probes };
         let (engine, events) = launcher.start(paths, config, node).await?;
         self.firewall.ports_mut().reserve_for_engine(engine.membership().map(Membership::listen_port));
         self.health.tasks = engine.tasks();

@@ -37,8 +37,20 @@ pub(super) fn init(paths: &Paths, args: &ClusterInit) -> anyhow::Result<String> 
 
 /// Stores a join token, after the checks of an agent that starts with it.
 pub(super) fn join(paths: &Paths, file: &Path) -> anyhow::Result<String> {
-    agent::configure(paths, &AgentArgs { join: Some(secret::read_token(file)?), insecure: false })?;
-    Ok("stored the token; this host joins the cluster when its agent starts\n".to_owned())
+    let text = secret::read_token(file)?;
+    let token: JoinToken = text.trim().parse()?;
+    let lacks_key = || bootstrap::lacks_key(&paths.state_dir, &token);
+    let replaces_key = lacks_key();
+    let refusal = "the token is outdated, or belongs to another cluster; print the current one with `overlay cluster token` on another node, or leave this cluster with `overlay uninstall`";
+    anyhow::ensure!(!(replaces_key && super::commands::has_working_key(paths)), refusal);
+    agent::configure(paths, &AgentArgs { join: Some(text), insecure: false })?;
+    anyhow::ensure!(!lacks_key(), refusal);
+    let outcome = if replaces_key {
+        "its key has replaced this host's"
+    } else {
+        "this host joins the cluster when its agent starts"
+    };
+    Ok(format!("stored the token; {outcome}\n"))
 }
 
 /// Prints the join token of this host's cluster.

@@ -3,8 +3,8 @@
 use super::{
     agents::Agents,
     args::{self, Cluster, ClusterKey, Command, Drops, Dump, Ipam, Named, Node, Output, Prefix},
-    capture, check, connections, endpoint, explain, flows, key, kubernetes, network, output, perf, policy,
-    publish, resource, route, secret, service, status, ui,
+    capture, check, confirmation, connections, endpoint, explain, flows, key, kubernetes, network, output,
+    perf, policy, publish, resource, route, secret, service, status, ui,
 };
 use anyhow::Context as _;
 use clap::ValueEnum as _;
@@ -16,7 +16,7 @@ use overlay_api::{
         Reserve, Status, Table,
     },
 };
-use overlay_model::paths::Paths;
+use overlay_model::{paths::Paths, problem::ProblemCode};
 use serde::de::DeserializeOwned;
 use std::{future::Future, path::Path, process::ExitCode};
 
@@ -85,6 +85,23 @@ pub(super) fn exit_code(is_success: bool) -> ExitCode {
 
 /// Runs any other command that calls the agent, and returns its output.
 pub(super) fn run(paths: &Paths, command: &Command) -> anyhow::Result<String> {
+    let output = call(paths, command)?;
+    if confirmation::is_edit(command)
+        && let Some(warning) = block_on(async { Ok(confirmation::warning(&client(paths)).await) })?
+    {
+        eprintln!("warning: {warning}");
+    }
+    Ok(output)
+}
+
+/// Whether an agent runs, and has no reason to doubt its key.
+pub(super) fn has_working_key(paths: &Paths) -> bool {
+    let doubts = [ProblemCode::WrongKey, ProblemCode::NoPeer].map(ProblemCode::as_str);
+    let status = block_on(async { Ok(client(paths).get::<Status>("/v1/status").await?) });
+    status.is_ok_and(|status| !status.problems.iter().any(|problem| doubts.contains(&&*problem.code)))
+}
+
+fn call(paths: &Paths, command: &Command) -> anyhow::Result<String> {
     let client = client(paths);
     block_on(async {
         match command {

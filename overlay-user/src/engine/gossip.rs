@@ -3,6 +3,7 @@
 mod configure;
 mod ipam;
 mod keyring;
+mod lost;
 mod membership;
 mod problems;
 mod store;
@@ -90,7 +91,7 @@ impl Launcher for GossipLauncher {
             probes: node.probes,
             has_device: |id| device_index(&host_ifname(id)).is_some(),
         };
-        let gossip = Gossip::join(options).await?;
+        let gossip = Gossip::join_as(node.id, options).await?;
         let input = (gossip.clone(), queries.clone());
         gossip
             .tasks()

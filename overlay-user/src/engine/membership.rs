@@ -70,6 +70,9 @@ pub(crate) trait Membership: Sync {
     /// Runs the engine's health checks. The agent records each result; `None` clears the code.
     async fn check_health(&self) -> Vec<(ProblemCode, Option<Problem>)>;
 
+    /// The accepted edits that have lost a conflict, earliest first.
+    async fn lost_edits(&self) -> Vec<Problem>;
+
     /// The engine's own section of `overlay status`.
     async fn status(&self) -> GossipStatus;
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use overlay_api::types::NodeState;
+use overlay_common::probe::NodeId;
 use overlay_model::{
     cluster::{EndpointId, NodePort, Published, Route, Service, ServiceId, Vteps},
     wireguard::NodeKey,
@@ -15,6 +16,7 @@ use overlay_probe::Probes;
 
 /// What an engine needs from this node to start.
 pub(crate) struct LocalNode {
+    pub(crate) id: NodeId,
     pub(crate) status: NodeStatus,
     /// The names of the host's network devices.
     pub(crate) devices: BTreeSet<String>,
@@ -48,6 +50,8 @@ pub(crate) struct Member {
     /// The source address of its engine's messages, once one has been received.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) rtt: Option<Duration>,
+    /// The time since its last heartbeat.
+    pub(crate) silence: Option<Duration>,
 }
 
 /// The objects that are stored but not in effect, usually because they lost a conflict.

@@ -3,8 +3,10 @@
 //! Run by `cargo xtask test cluster`, as root, one test at a time. Latencies are printed as figures, not asserted.
 //! Timeouts only detect hangs, and `OVERLAY_TEST_TIMEOUT_SCALE` multiplies them.
 
+mod absence;
 mod busy;
 mod churn;
+mod conflicts;
 mod death;
 mod defaults;
 mod dns;

@@ -75,3 +75,8 @@ pub(crate) fn wait_healthy(fleet: &Fleet) {
     };
     overlay_lab::until("no problems", TIMEOUT, is_healthy).expect("healthy");
 }
+
+/// Sets a host's port on the switch up or down.
+pub(crate) fn set_link(fleet: &Fleet, host: usize, state: &str) {
+    fleet.lab.underlay.netns.ip(&format!("link set {} {state}", fleet.name(host))).expect(state);
+}

@@ -14,7 +14,7 @@ use overlay_tests::{
     support::{container, wait_healthy},
 };
 
-const NAME: &str = "upgrade::a_rolling_upgrade_keeps_traffic_and_policies";
+const NAME: &str = "upgrade::a_rolling_upgrade_and_downgrade_keep_traffic_and_policies";
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Each container's host and name. `a` is the client, `b` and `c` are its backends, and `d` must not reach them.
 const CONTAINERS: [(usize, &str); 4] = [(0, "a"), (1, "b"), (2, "c"), (0, "d")];
@@ -61,7 +61,7 @@ fn start(fleet: &mut Fleet) {
 }
 
 #[test]
-fn a_rolling_upgrade_keeps_traffic_and_policies() {
+fn a_rolling_upgrade_and_downgrade_keep_traffic_and_policies() {
     let Some(previous) = Release::LATEST.binary(NAME) else { return };
     let mut fleet = Fleet::unstarted("cupgrade", 3);
     let current = fleet.lab.hosts[0].overlay.clone();
@@ -81,15 +81,17 @@ fn a_rolling_upgrade_keeps_traffic_and_policies() {
     let mut forbidden = 0;
     thread::scope(|scope| {
         let upgrade = scope.spawn(|| {
-            for index in fleet.all() {
+            let rounds =
+                [&current, &previous].into_iter().flat_map(|binary| (0..3).map(move |index| (index, binary)));
+            for (round, (index, binary)) in rounds.enumerate() {
                 let host = &mut fleet.lab.hosts[index];
                 host.stop_agent().expect("stopped");
-                host.overlay.clone_from(&current);
+                host.overlay.clone_from(binary);
                 host.start_agent().expect("started");
                 fleet.wait_connected();
-                // Until the last round, the changes cross between the versions in both directions.
+                // The changes cross between the versions in both directions.
                 for author in [0, 2] {
-                    let name = format!("s{index}{author}");
+                    let name = format!("s{round}{author}");
                     overlay(
                         &fleet.lab.hosts[author],
                         &format!("service add {name} --network blue --endpoint a"),

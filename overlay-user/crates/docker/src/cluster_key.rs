@@ -79,7 +79,20 @@ pub(super) async fn obtain(
         }
     };
     bootstrap::accept_swarm_token(state_dir, &token)?;
+    bootstrap::follow_configured_key(state_dir, configured.and(Some(&token)))?;
     Ok(settings)
+}
+
+/// Applies the setting `KEY` to an existing key ring, if it has changed.
+pub(super) fn follow_setting(configured: Option<&str>, state_dir: &Path) -> Result<(), KeyError> {
+    let token = configured.map(configured_token).transpose()?;
+    bootstrap::follow_configured_key(state_dir, token.as_ref())?;
+    if token.is_some_and(|token| bootstrap::lacks_key(state_dir, &token)) {
+        tracing::warn!(
+            "the key in KEY is not in the key ring, and is ignored because a rotation may have removed it"
+        );
+    }
+    Ok(())
 }
 
 /// The setting `KEY` is the path of a file with the token, or the token itself.

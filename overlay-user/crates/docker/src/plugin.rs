@@ -171,6 +171,11 @@ impl SwarmWatcher {
     /// Starts the agent from the saved node identity, without waiting for the engine.
     fn resume(&mut self) {
         let ring = bootstrap::ring_path(&self.paths.state_dir);
+        if ring.exists()
+            && let Err(error) = cluster_key::follow_setting(self.settings.key(), &self.paths.state_dir)
+        {
+            tracing::error!("{error}; the key ring stays as it is");
+        }
         if let Some(node) = SavedNode::read(&self.paths.state_dir).filter(|_| ring.exists()) {
             self.start(&node);
             self.status.started(&node.node_id);

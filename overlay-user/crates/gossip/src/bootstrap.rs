@@ -1,5 +1,8 @@
 //! The saved bootstrap state of a host's cluster: the gossip key ring and the seeds.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -7,14 +10,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use overlay_model::paths::state::{KEYRING, SEEDS};
+use overlay_model::paths::state::{GOSSIP, KEYRING, SEEDS};
 use overlay_util::state_file::Loaded;
 use serde::{Deserialize, Serialize};
 
-use crate::transport::{JoinToken, Key, KeyRing, RingError, SharedRing, TokenError};
+use crate::transport::{JoinToken, Key, KeyId, KeyRing, RingError, SharedRing, TokenError};
 
 /// Maximum number of saved seeds.
-const MAX_SEEDS: usize = 64;
+pub(crate) const MAX_SEEDS: usize = 64;
 /// Number of seeds in a token: this host, plus fallbacks in case it leaves.
 const SEEDS_PER_TOKEN: usize = 3;
 /// A documentation address (RFC 5737), used to look up the source address of the default route.
@@ -101,6 +104,18 @@ struct Seeds {
     /// their first NIC, as VMs behind NAT do.
     #[serde(default, rename = "leads_home", skip_serializing_if = "std::ops::Not::not")]
     seeds_are_local: bool,
+    /// Whether this host has created its cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_founder: bool,
+    /// Whether this host has joined a cluster, but never reached it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    expects_cluster: bool,
+    /// The IDs of the keys that were removed from the ring, which an old token must not bring back.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    removed_keys: BTreeSet<String>,
+    /// The ID of the key in the Docker plugin's last `KEY`: empty without one, and `None` before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    configured_key: Option<String>,
 }
 
 /// The path of the key ring.
@@ -137,7 +152,7 @@ pub fn init_with_seeds(state_dir: &Path, seeds: Vec<SocketAddr>) -> Result<JoinT
         Err(RingError::Exists { path }) => return Err(BootstrapError::AlreadyJoined { path }),
         Err(error) => return Err(error.into()),
     }
-    if let Err(error) = save(state_dir, &Seeds { seeds, seeds_are_local: false }) {
+    if let Err(error) = save(state_dir, &Seeds { seeds, is_founder: true, ..Seeds::default() }) {
         // A key ring without seeds is unusable.
         let _gone = fs::remove_file(&path);
         return Err(error);
@@ -145,29 +160,91 @@ pub fn init_with_seeds(state_dir: &Path, seeds: Vec<SocketAddr>) -> Result<JoinT
     Ok(token)
 }
 
-/// Joins the cluster of a token. If the host is already a member, only adds the token's seeds.
+/// Joins the cluster of a token. A host that is a member already adds the token's seeds, and catches up with a key rotation.
 pub fn accept(state_dir: &Path, token: &JoinToken) -> Result<(), BootstrapError> {
-    store_token(state_dir, token, token.seeds().iter().all(|seed| is_local(seed.ip())))
+    let seeds_are_local = token.seeds().iter().all(|seed| is_local(seed.ip()));
+    let expects_cluster = !state_dir.join(GOSSIP.name).exists();
+    store_token(state_dir, token, Seeds { seeds_are_local, expects_cluster, ..Seeds::default() })
 }
 
 /// Like `accept`, for the token that all hosts of a swarm share, which may list only the first host.
 pub fn accept_swarm_token(state_dir: &Path, token: &JoinToken) -> Result<(), BootstrapError> {
-    store_token(state_dir, token, false)
+    store_token(state_dir, token, Seeds::default())
 }
 
-fn store_token(state_dir: &Path, token: &JoinToken, seeds_are_local: bool) -> Result<(), BootstrapError> {
+/// Switches to the key of the Docker plugin's `KEY` if that setting has changed. An unchanged one may name a key that a
+/// rotation has removed.
+pub fn follow_configured_key(state_dir: &Path, token: Option<&JoinToken>) -> Result<(), BootstrapError> {
+    let before = load_or_reset(state_dir)?.configured_key;
+    let id = token.map(|token| token.key().id().to_string());
+    if let Some(token) = token
+        && before.is_some()
+        && before != id
+    {
+        let ring = open_ring(state_dir)?;
+        ring.install(token.key().clone())?;
+        ring.use_key(token.key().id())?;
+    }
+    update(state_dir, |seeds| seeds.configured_key = Some(id.or(before).unwrap_or_default()))
+}
+
+/// Whether this host has a key ring without a token's key.
+pub fn lacks_key(state_dir: &Path, token: &JoinToken) -> bool {
+    KeyRing::open(&ring_path(state_dir)).is_ok_and(|ring| ring.key(token.key().id()) != Some(token.key()))
+}
+
+/// Switches to a token's key, unless it is an earlier one.
+fn catch_up(path: PathBuf, token: &JoinToken, saved: &mut Seeds) -> Result<(), BootstrapError> {
+    let (mut ring, key) = (KeyRing::open(&path)?, token.key());
+    if ring.key(key.id()) == Some(key) {
+        if ring.is_next(key.id()) {
+            ring.use_key(key.id())?;
+        }
+    } else if saved.removed_keys.contains(&key.id().to_string()) {
+        tracing::warn!(key = %key.id(), "the token's key was removed in a rotation, and is ignored");
+    } else if token.seeds().iter().any(|seed| saved.seeds.contains(seed)) {
+        saved.removed_keys.extend(ring.list().iter().map(|listed| listed.id.to_string()));
+        ring.replace(key.clone())?;
+    } else {
+        return Err(BootstrapError::OtherCluster { path });
+    }
+    Ok(())
+}
+
+pub(super) fn record_removed_key(state_dir: &Path, id: KeyId) -> Result<(), BootstrapError> {
+    update(state_dir, |seeds| _ = seeds.removed_keys.insert(id.to_string()))
+}
+
+/// Records that this host joins a cluster that it has not reached yet.
+pub(super) fn expect_cluster(state_dir: &Path) -> Result<(), BootstrapError> {
+    update(state_dir, |seeds| seeds.expects_cluster = !seeds.is_founder)
+}
+
+/// Records that this host has reached its cluster.
+pub(super) fn found_cluster(state_dir: &Path) -> Result<(), BootstrapError> {
+    update(state_dir, |seeds| seeds.expects_cluster = false)
+}
+
+pub(super) fn expects_cluster(state_dir: &Path) -> bool {
+    load(state_dir).is_ok_and(|seeds| seeds.expects_cluster)
+}
+
+fn update(state_dir: &Path, change: impl FnOnce(&mut Seeds)) -> Result<(), BootstrapError> {
+    let before = load_or_reset(state_dir)?;
+    let mut after = before.clone();
+    change(&mut after);
+    if after == before { Ok(()) } else { save(state_dir, &after) }
+}
+
+/// `seeds` is the state of a host that is no member yet.
+fn store_token(state_dir: &Path, token: &JoinToken, mut seeds: Seeds) -> Result<(), BootstrapError> {
     let path = ring_path(state_dir);
-    let mut seeds = Seeds::default();
     if path.exists() {
         KeyRing::restore(&path);
-        let ring = KeyRing::open(&path)?;
-        if ring.key(token.key().id()) != Some(token.key()) {
-            return Err(BootstrapError::OtherCluster { path });
-        }
         seeds = load_or_reset(state_dir)?;
+        catch_up(path, token, &mut seeds)?;
     } else {
         KeyRing::create(&path, token.key().clone())?;
-        seeds.seeds_are_local = seeds_are_local;
     }
     let known = seeds.seeds.clone();
     seeds.seeds.extend(token.seeds().iter().filter(|seed| !known.contains(seed)));
@@ -190,11 +267,11 @@ pub(super) fn update_seeds(
     members: &[SocketAddr],
     left: &BTreeSet<SocketAddr>,
 ) -> Result<(), BootstrapError> {
-    let before = load_or_reset(state_dir)?;
-    let others = before.seeds.iter().filter(|seed| !members.contains(seed) && !left.contains(seed));
-    let seeds = members.iter().chain(others).copied().take(MAX_SEEDS).collect();
-    let now = Seeds { seeds, seeds_are_local: before.seeds_are_local && members.len() < 2 };
-    if now == before { Ok(()) } else { save(state_dir, &now) }
+    update(state_dir, |saved| {
+        let others = saved.seeds.iter().filter(|seed| !members.contains(seed) && !left.contains(seed));
+        saved.seeds = members.iter().chain(others).copied().take(MAX_SEEDS).collect();
+        saved.seeds_are_local &= members.len() < 2;
+    })
 }
 
 /// Whether the join token listed only this host, and no peer has been seen since.
@@ -259,103 +336,4 @@ fn source_to(to: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(any).ok()?;
     socket.connect(to).ok()?;
     socket.local_addr().ok().map(|address| address.ip())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn seed(text: &str) -> SocketAddr {
-        text.parse().expect("an address")
-    }
-
-    #[test]
-    fn init_runs_once_and_join_is_idempotent() {
-        let (one, two) =
-            (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-        assert!(matches!(token(one.path()), Err(BootstrapError::None)));
-        let created = init(one.path(), seed("10.88.0.1:7950")).expect("created");
-        assert!(matches!(
-            init(one.path(), seed("10.88.0.1:7950")),
-            Err(BootstrapError::AlreadyJoined { .. })
-        ));
-        assert_eq!(token(one.path()).expect("kept").to_string(), created.to_string());
-        accept(two.path(), &created).expect("joined");
-        accept(two.path(), &created).expect("again");
-        assert_eq!(seeds(two.path()).expect("kept"), [seed("10.88.0.1:7950")]);
-        assert!(!seeds_are_local(two.path()).expect("kept"));
-        let other = tempfile::tempdir().expect("a directory");
-        let other = init(other.path(), seed("10.88.0.9:7950")).expect("created");
-        assert!(matches!(accept(two.path(), &other), Err(BootstrapError::OtherCluster { .. })));
-        assert_eq!(token(two.path()).expect("kept").to_string(), created.to_string(), "as it was");
-    }
-
-    #[test]
-    fn seeds_include_members_but_not_departed_nodes() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let [one, two, three] = ["10.88.0.1:7950", "10.88.0.2:7950", "10.88.0.3:7950"].map(seed);
-        init(dir.path(), one).expect("created");
-        update_seeds(dir.path(), &[one, two], &BTreeSet::new()).expect("kept");
-        update_seeds(dir.path(), &[one, three], &BTreeSet::new()).expect("kept");
-        assert_eq!(seeds(dir.path()).expect("kept"), [one, three, two], "a silent peer may return");
-        assert_eq!(token(dir.path()).expect("kept").seeds(), [one, three, two]);
-        update_seeds(dir.path(), &[one, three], &[two].into()).expect("kept");
-        assert_eq!(seeds(dir.path()).expect("kept"), [one, three]);
-    }
-
-    #[test]
-    fn token_with_only_local_seeds_is_flagged_until_a_peer_is_seen() {
-        let (one, two) =
-            (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-        let created = init(one.path(), seed("127.0.0.1:7950")).expect("created");
-        accept(one.path(), &created).expect("its own");
-        assert!(!seeds_are_local(one.path()).expect("kept"), "control: this host created the cluster");
-        let first = tempfile::tempdir().expect("a directory");
-        accept_swarm_token(first.path(), &created).expect("joined");
-        assert!(!seeds_are_local(first.path()).expect("kept"), "the first host of a swarm");
-        accept(two.path(), &created).expect("joined");
-        assert!(seeds_are_local(two.path()).expect("kept"));
-        let members = ["127.0.0.1:7950", "10.88.0.1:7950"].map(seed);
-        update_seeds(two.path(), &members, &BTreeSet::new()).expect("kept");
-        assert!(!seeds_are_local(two.path()).expect("kept"));
-    }
-
-    #[test]
-    fn corrupt_seeds_are_restored_from_the_backup_or_a_token() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (path, own) = (dir.path().join(SEEDS.name), seed("10.88.0.1:7950"));
-        let created = init(dir.path(), own).expect("created");
-        fs::write(&path, "").expect("written");
-        assert_eq!(seeds(dir.path()).expect("restored"), [own]);
-        fs::write(&path, "").expect("written");
-        fs::remove_file(overlay_util::state_file::backup_path(&path)).expect("it is there");
-        let message = seeds(dir.path()).expect_err("there is no backup").to_string();
-        assert!(
-            message.contains("join.json is empty or corrupt") && message.contains("cluster join"),
-            "{message}"
-        );
-        accept(dir.path(), &created).expect("joined again");
-        assert_eq!(seeds(dir.path()).expect("restored"), [own]);
-    }
-
-    #[test]
-    fn a_lost_ring_is_restored_but_not_into_another_cluster() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (path, own) = (ring_path(dir.path()), seed("10.88.0.1:7950"));
-        let key = || open_ring(dir.path()).map(|ring| ring.in_use().expect("a key").id());
-        init(dir.path(), own).expect("created");
-        let first = key().expect("opened");
-        fs::remove_file(&path).expect("it is there");
-        assert_eq!(key().expect("restored"), first);
-        fs::remove_file(&path).expect("it is there");
-        init(dir.path(), own).expect("another cluster");
-        fs::remove_file(&path).expect("it is there");
-        assert!(matches!(key(), Err(BootstrapError::LostRing { .. })));
-    }
-
-    #[test]
-    fn loopback_is_reached_from_loopback() {
-        assert_eq!(own_address(&[seed("127.0.0.1:7950")]).expect("a route").to_string(), "127.0.0.1");
-        assert!(matches!(own_address(&[]), Err(BootstrapError::None)));
-    }
 }

@@ -4,11 +4,13 @@ mod announce;
 mod nat;
 mod receive;
 mod recover;
+pub(crate) mod relay;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io,
     net::SocketAddr,
+    sync::Arc,
     time::Duration,
 };
 
@@ -21,6 +23,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     current::Current,
+    host::Host,
     locator::Routes,
     membership::{
         machine::{Change, Machine},
@@ -36,8 +39,11 @@ const HOUSEKEEPING: Duration = Duration::from_secs(10);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lifetime of chitchat's tombstones. A peer that was away for longer gets a full resync.
 const TOMBSTONE_TTL: Duration = Duration::from_mins(10);
-/// How long chitchat remembers an earlier generation or a dead node.
-const DEAD_NODE_TTL: Duration = Duration::from_hours(1);
+/// How long chitchat remembers an earlier generation or a dead node. It passes one on for half of that, and each node that
+/// starts meanwhile does so again. A long time would therefore keep them all in a cluster whose nodes change often.
+pub(crate) const DEAD_NODE_TTL: Duration = Duration::from_mins(2);
+/// The highest remote generation that this node will advance past.
+pub(crate) const MAX_GENERATION: u64 = 1 << 62;
 /// Number of heartbeats after which another node with this node's name counts as alive. A dead node's heartbeats may
 /// still be in flight.
 const DUPLICATE_HEARTBEATS: u32 = 3;
@@ -47,8 +53,9 @@ const DUPLICATE_HEARTBEATS: u32 = 3;
 struct Seen {
     version: u64,
     heartbeat: u64,
-    /// Number of times its heartbeat has advanced.
+    /// Number of times its heartbeat has advanced, and the last of them.
     advances: u32,
+    advanced: Option<Instant>,
 }
 
 /// Counts of a peer's records that were ignored.
@@ -71,6 +78,7 @@ pub(super) struct ListenConfig<'t> {
 pub(super) struct Gossiper {
     pub(super) machine: Machine,
     pub(super) store: Store,
+    pub(super) host: Arc<dyn Host>,
     current: Current,
     chitchat: ChitchatHandle,
     pace: Pace,
@@ -85,6 +93,13 @@ pub(super) struct Gossiper {
     routes: Routes,
     /// Former addresses of peers that have left, were removed, or have moved.
     left: BTreeSet<SocketAddr>,
+    /// The addresses of the last peers that have expired, which may be on the other side of a partition.
+    expired: VecDeque<SocketAddr>,
+    /// When this node starts to relay each absent node's records, unless another does.
+    relay_due: BTreeMap<String, Instant>,
+    pub(super) relays_reviewed: Instant,
+    /// The highest generation under which peers relay records with this node's name.
+    relayed_generation: u64,
     /// The address of another node with this node's name, and when it was last seen.
     duplicate: Option<(SocketAddr, Instant)>,
     ignored: BTreeMap<String, Ignored>,
@@ -99,6 +114,7 @@ impl Gossiper {
     pub(super) async fn spawn(
         machine: Machine,
         store: Store,
+        host: Arc<dyn Host>,
         generation: u64,
         listen: &ListenConfig<'_>,
     ) -> anyhow::Result<Self> {
@@ -118,6 +134,11 @@ impl Gossiper {
             addresses: BTreeMap::new(),
             routes: Routes::new(),
             left: BTreeSet::new(),
+            host,
+            expired: VecDeque::new(),
+            relay_due: BTreeMap::new(),
+            relays_reviewed: Instant::now(),
+            relayed_generation: 0,
             duplicate: None,
             ignored: BTreeMap::new(),
             unannounced: false,
@@ -153,7 +174,15 @@ impl Gossiper {
     /// Applies received records and advances time.
     pub(super) async fn receive(&mut self) {
         let chitchat = self.chitchat.chitchat();
-        self.apply_states(&*chitchat.lock().await);
+        let mut chitchat = chitchat.lock().await;
+        self.machine.set_time(self.host.time());
+        self.apply_states(&chitchat);
+        let has_joined = chitchat.self_node_state().max_version() > 0;
+        if !has_joined || self.relays_reviewed.elapsed() >= relay::REVIEW_INTERVAL {
+            self.relays_reviewed = Instant::now();
+            self.review_relays(&mut chitchat, has_joined);
+        }
+        drop(chitchat);
         self.machine.set_silence(pace::silence(self.addresses.len()));
         self.machine.tick(self.started.elapsed());
         self.current.tick();
@@ -220,14 +249,21 @@ impl Gossiper {
     }
 
     /// Whether gossip must restart: it stopped unexpectedly, this node's address changed, or peers have removed this
-    /// node.
+    /// node or know a later generation of it.
     pub(super) fn needs_restart(&self, address: SocketAddr) -> bool {
-        self.has_stopped() || self.own != address || self.machine.removed_generation().is_some()
+        self.has_stopped()
+            || self.own != address
+            || self.machine.removed_generation().is_some()
+            || self.relayed_generation > self.generation
     }
 
     /// Restarts gossip with a higher generation.
     pub(super) async fn respawn(&mut self, listen: &ListenConfig<'_>) -> anyhow::Result<()> {
-        let generation = self.generation.max(self.machine.removed_generation().unwrap_or_default()) + 1;
+        let generation = self
+            .generation
+            .max(self.relayed_generation)
+            .max(self.machine.removed_generation().unwrap_or_default())
+            + 1;
         // Save the generation before anything is published under it.
         if let Err(error) = self.store.save(generation, self.machine.own()) {
             self.fault(&error);
@@ -275,7 +311,9 @@ impl Gossiper {
         let chitchat = self.chitchat.chitchat();
         let chitchat = chitchat.lock().await;
         let own = chitchat.self_chitchat_id();
-        let names: BTreeSet<&str> = chitchat.node_states().keys().map(|id| &*id.node_id).collect();
+        let members = self.machine.known().record_sets().map(|(name, _)| name);
+        let names: BTreeSet<&str> =
+            chitchat.node_states().keys().map(|id| &*id.node_id).chain(members).collect();
         names.into_iter().filter(|name| *name != &*own.node_id).count()
     }
 
@@ -283,15 +321,6 @@ impl Gossiper {
     #[cfg(test)]
     pub(super) async fn generations(&self) -> usize {
         self.chitchat.chitchat().lock().await.node_states().len()
-    }
-
-    /// The highest generation that peers know for this node's name.
-    pub(super) async fn remote_generation(&self) -> Option<u64> {
-        let chitchat = self.chitchat.chitchat();
-        let chitchat = chitchat.lock().await;
-        let own = chitchat.self_chitchat_id();
-        let others = chitchat.node_states().keys().filter(|id| id.node_id == own.node_id && *id != own);
-        others.map(|id| id.generation_id).max()
     }
 
     /// The current generation.
@@ -318,6 +347,11 @@ impl Gossiper {
     /// Whether a peer's agent has been seen running since this one started.
     pub(super) fn has_seen(&self, name: &str) -> bool {
         self.addresses.contains_key(name)
+    }
+
+    /// Whether this node has the records of any peer.
+    pub(super) fn has_synced(&self) -> bool {
+        self.machine.known().record_sets().count() > 1
     }
 
     /// Number of peers seen.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_common::Vni;
+use overlay_common::{Vni, probe::NodeId};
 use overlay_model::cluster::{EndpointId, EndpointRequest, Service, ServiceId, error::MembershipError};
 use overlay_util::tasks::Tasks;
 use overlay_util::throttle::Throttle;
@@ -19,6 +19,7 @@ use tokio::{
 use super::{
     bootstrap,
     engine::Gossiper,
+    host::{Host, System},
     join::{self, JoinError},
     membership::{
         liveness::Alive,
@@ -45,6 +46,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Gossip {
     tasks: Tasks,
+    pub(super) host: Arc<dyn Host>,
     pub(super) engine: Arc<Mutex<Gossiper>>,
     /// Wakes the main loop.
     pub(super) wake: Arc<Notify>,
@@ -84,11 +86,21 @@ impl Gossip {
     ///
     /// Fails if the socket or the state directory is unusable, or another node has the same name.
     pub async fn join(options: Options) -> Result<Self, JoinError> {
-        let engine = Arc::new(Mutex::new(join::join(&options).await?));
+        Self::join_as(NodeId::NONE, options).await
+    }
+
+    /// Like `join`, for a node whose programs reply to probes with an ID.
+    pub async fn join_as(id: NodeId, options: Options) -> Result<Self, JoinError> {
+        Self::join_on(Arc::new(System::new(id, &options)), options).await
+    }
+
+    pub(super) async fn join_on(host: Arc<dyn Host>, options: Options) -> Result<Self, JoinError> {
+        let engine = Arc::new(Mutex::new(join::join(&options, &host).await?));
         let (wake, changed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let stopped = watch::Sender::new(false);
         let gossip = Self {
             tasks: Tasks::default(),
+            host,
             engine,
             wake,
             changed,
@@ -102,9 +114,12 @@ impl Gossip {
         gossip.wake_on_update().await;
         gossip.tasks.spawn_infallible("gossip", &gossip, |this| this.clone().until_stopped(this.run()));
         gossip.tasks.spawn_infallible("liveness probes", &gossip, |this| {
-            let probing = probe::run(Arc::clone(&this.engine), this.options.borrow().probes.clone());
+            let probing = probe::run(Arc::clone(&this.engine), Arc::clone(&this.host));
             this.until_stopped(probing)
         });
+        gossip
+            .tasks
+            .spawn_infallible("key ring", &gossip, |this| this.clone().until_stopped(this.follow_ring()));
         Ok(gossip)
     }
 
@@ -178,6 +193,7 @@ impl Gossip {
     /// Applies a change to the state machine, then saves and publishes the resulting records.
     pub async fn change<T>(&self, work: impl FnOnce(&mut Machine) -> T) -> T {
         let mut engine = self.engine.lock().await;
+        engine.machine.set_time(self.host.time());
         let done = work(&mut engine.machine);
         engine.flush().await;
         drop(engine);
@@ -233,8 +249,7 @@ impl Gossip {
         id: &EndpointId,
         installed: EndpointRequest,
     ) -> Result<(), MembershipError> {
-        let has_device = self.options.borrow().has_device;
-        self.engine.lock().await.recover(has_device).await;
+        self.engine.lock().await.recover().await;
         let key = Key::Endpoint(id.clone());
         self.change(
             |machine| {
@@ -313,11 +328,18 @@ impl Gossip {
 
     /// Saves the peers' records and gossip addresses.
     fn save_peers(&self, engine: &Gossiper) {
-        if let Err(error) = engine.store.save_peers(engine.machine.known(), engine.machine.name()) {
+        if let Err(error) =
+            engine.store.save_peers(engine.machine.known(), &engine.machine.liveness, engine.machine.name())
+        {
             tracing::warn!(%error, "cannot save the state of the other nodes");
         }
+        let dir = self.options.borrow().state_dir.clone();
+        if engine.has_synced()
+            && let Err(error) = bootstrap::found_cluster(&dir)
+        {
+            tracing::warn!(%error, "cannot save that this node has reached its cluster");
+        }
         if self.ring.is_some() {
-            let dir = self.options.borrow().state_dir.clone();
             if let Err(error) = bootstrap::update_seeds(&dir, &engine.members(), engine.left()) {
                 tracing::warn!(%error, "cannot save the gossip addresses of the other nodes");
             }

@@ -35,7 +35,7 @@ impl Gossip {
         let renamed = Options { node: name.to_owned(), ..before.clone() };
         let mut engine = self.engine.lock().await;
         engine.shutdown().await;
-        let joined = match join::join(&renamed).await {
+        let joined = match join::join(&renamed, &self.host).await {
             Ok(joined) => {
                 engine.replace(joined);
                 self.options.send_modify(|options| options.node = renamed.node);
@@ -43,7 +43,7 @@ impl Gossip {
             }
             Err(error) => {
                 // If this fails too, the main loop keeps retrying.
-                if let Ok(joined) = join::join(&before).await {
+                if let Ok(joined) = join::join(&before, &self.host).await {
                     engine.replace(joined);
                 }
                 Err(error)

@@ -2,9 +2,11 @@
 //! considers its peers dead.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
     path::Path,
+    sync::Arc,
     time::Duration,
 };
 
@@ -12,12 +14,14 @@ use overlay_model::{cluster::Cluster, nat::Nat};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    engine::Gossiper,
+    bootstrap,
+    engine::{Gossiper, MAX_GENERATION},
+    host::{Host, Silent},
     membership::{
         known::MAX_NODES,
         limits::Limits,
         machine::Machine,
-        record::{MAX_GONE, NodeRecord, RemovedNode},
+        record::{Key, MAX_GONE, Meta, MetaKey, Mode, NodeRecord, Record, RemovedNode},
     },
     options::Options,
     store::{SavedPeer, Store},
@@ -30,8 +34,6 @@ const MAX_SYNC_WAIT: Duration = Duration::from_secs(3);
 const MIN_SYNC_WAIT: Duration = Duration::from_millis(800);
 /// Polling interval while it waits.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The highest remote generation that this node will advance past.
-const MAX_GENERATION: u64 = 1 << 62;
 
 /// Why a node cannot join.
 #[derive(Debug, thiserror::Error)]
@@ -80,21 +82,34 @@ pub enum JoinError {
 }
 
 /// Starts an engine, waits for the peers' state, then publishes this node's records.
-pub(super) async fn join(options: &Options) -> Result<Gossiper, JoinError> {
+pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Gossiper, JoinError> {
     let state = |error| JoinError::State { dir: options.state_dir.display().to_string(), error };
     let mut store = Store::open(&options.state_dir).map_err(state)?;
     let peers = store.peers().map_err(state)?;
-    // Peers remember each generation for an hour, so a node that is rejected repeatedly reuses the same one.
+    if store.generation() == 0 && peers.is_empty() && !is_seed(options) {
+        bootstrap::expect_cluster(&options.state_dir).map_err(|error| state(io::Error::other(error)))?;
+    }
+    // The time gives a higher generation even to a node that has lost its state.
+    let unix_seconds = || host.time().wall.as_secs();
+    // Peers remember each generation for a while, so a node that is rejected repeatedly reuses the same one.
     let mut is_old = store.is_refused();
     let mut generation =
         if is_old { store.generation() } else { (store.generation() + 1).max(unix_seconds()) };
     let mut former = store.former(&options.node);
     loop {
-        let machine = machine(options, &store, &peers, generation, former.clone());
+        let mut machine = machine(options, &store, &peers, generation, former.clone());
+        machine.start(host.id(), host.time());
+        machine.find_containers(|id| host.has_device(id));
         // Save the generation before anything is published under it.
         let kept = store.saved();
         store.save(generation, kept.iter().map(|(key, record)| (key, record))).map_err(state)?;
-        let mut engine = spawn(options, machine, store, generation).await?;
+        let mut engine =
+            Gossiper::spawn(machine, store, Arc::clone(host), generation, &options.listen_config())
+                .await
+                .map_err(|error| JoinError::Socket {
+                    address: options.address,
+                    message: format!("{error:#}"),
+                })?;
         initial_sync(&mut engine, options, !peers.is_empty(), former.is_some()).await;
         if let Err(refused) = may_join(options, &engine).await {
             engine.shutdown().await;
@@ -102,14 +117,18 @@ pub(super) async fn join(options: &Options) -> Result<Gossiper, JoinError> {
             engine.store.save(generation, kept.iter().map(|(key, record)| (key, record))).map_err(state)?;
             return Err(refused);
         }
-        if let Some(RemovedNode { node, .. }) = former.take_if(|former| engine.is_name_in_use(&former.node)) {
+        if let Some(RemovedNode { node, .. }) = &former
+            && (engine.is_name_in_use(node)
+                || other_host(options, &**host, node, &kept.into_iter().collect()).await.is_some())
+        {
             tracing::warn!(node, "this host is a clone of a running node; discarding that node's endpoints");
             engine.shutdown().await;
             store = Store::open(&options.state_dir).map_err(state)?;
             store.disown();
+            former = None;
             continue;
         }
-        match engine.remote_generation().await {
+        match engine.other_generations().await.into_keys().next_back() {
             // This node lost its state or its clock: peers know a later generation.
             Some(later) if later >= engine.generation() && later < MAX_GENERATION => {
                 generation = later + 1;
@@ -126,7 +145,7 @@ pub(super) async fn join(options: &Options) -> Result<Gossiper, JoinError> {
             Some(_) | None => {
                 engine.store.rename(&options.node);
                 // Before the first flush, so that no peer withdraws these endpoints.
-                engine.recover(options.has_device).await;
+                engine.recover().await;
                 engine.flush().await;
                 return Ok(engine);
             }
@@ -136,7 +155,16 @@ pub(super) async fn join(options: &Options) -> Result<Gossiper, JoinError> {
 
 /// Checks that the name and the public address are unique and the cluster is not full.
 async fn may_join(options: &Options, engine: &Gossiper) -> Result<(), JoinError> {
-    if let Some(address) = engine.duplicate() {
+    let mut taken = engine.duplicate();
+    // A node whose agent is down still has its name.
+    if let Some((generation, records)) =
+        engine.other_generations().await.into_iter().rfind(|(_, records)| !records.is_empty())
+        && taken.is_none()
+        && !engine.machine.known().is_gone(&options.node, generation)
+    {
+        taken = other_host(options, &*engine.host, &options.node, &records).await;
+    }
+    if let Some(address) = taken {
         return Err(JoinError::NameTaken { name: options.node.clone(), address });
     }
     if let Some(address) = options.public_address.filter(|ip| !options.vteps.contains(ip)) {
@@ -157,15 +185,28 @@ fn has_room(others: usize) -> Result<(), JoinError> {
     if others < MAX_NODES { Ok(()) } else { Err(JoinError::Full(others)) }
 }
 
-async fn spawn(
+/// Whether a node is meant to start its cluster, rather than to find it.
+fn is_seed(options: &Options) -> bool {
+    options.seeds.is_empty()
+        || options.seeds.iter().any(|seed| *seed == options.address || options.vteps.contains(&seed.ip()))
+}
+
+/// The address at which the host that has published some records replies, unless it is this host.
+async fn other_host(
     options: &Options,
-    machine: Machine,
-    store: Store,
-    generation: u64,
-) -> Result<Gossiper, JoinError> {
-    Gossiper::spawn(machine, store, generation, &options.listen_config())
-        .await
-        .map_err(|error| JoinError::Socket { address: options.address, message: format!("{error:#}") })
+    host: &dyn Host,
+    name: &str,
+    records: &BTreeMap<Key, Record>,
+) -> Option<SocketAddr> {
+    let (Record::Node(node), Record::Meta(Meta::Member(member))) =
+        (records.get(&Key::Node)?, records.get(&Key::Meta(MetaKey::Member))?)
+    else {
+        return None;
+    };
+    let other = Silent::new(name, node, Some(*member), options.vteps.clone());
+    let is_other = other.id != host.id() && node.vteps != options.vteps && node.mode != Mode::Leaving;
+    let address = SocketAddr::new(*node.vteps.first()?, options.address.port());
+    (is_other && other.replies(host).await).then_some(address)
 }
 
 /// Builds the state machine for a generation from the saved state. `former` is the node's previous name.
@@ -199,6 +240,9 @@ fn machine(
     machine.restore_edits(store.edits(&options.node));
     for peer in peers {
         machine.restore(&peer.name, peer.generation, peer.records.clone());
+        if peer.name != options.node && machine.known().record_set(&peer.name).is_some() {
+            machine.liveness.restore(&peer.name, peer.silence);
+        }
     }
     machine
 }
@@ -241,11 +285,6 @@ pub fn load_saved_cluster(node: &str, state_dir: &Path) -> io::Result<Option<Clu
     let mut cluster = machine.view().cluster;
     cluster.add_egress_endpoints();
     Ok(Some(cluster))
-}
-
-/// Unix time in seconds, which gives a higher generation even to a node that has lost its state.
-fn unix_seconds() -> u64 {
-    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(1, |since| since.as_secs())
 }
 
 #[cfg(test)]

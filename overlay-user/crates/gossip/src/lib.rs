@@ -10,8 +10,10 @@ mod current;
 mod deprecated;
 mod engine;
 mod handle;
+mod host;
 mod identity;
 mod join;
+mod keys;
 mod locator;
 pub mod membership;
 mod options;
@@ -34,6 +36,7 @@ pub use self::{
     engine::Ignored,
     handle::{Gossip, Peer},
     join::{JoinError, load_saved_cluster},
+    keys::KeyError,
     options::{Options, Rtts},
     source::GossipSource,
 };

@@ -5,11 +5,14 @@
 //! - `record` defines the records, and `known` stores and indexes those received.
 //! - `liveness` detects failed nodes.
 //! - `resolve` decides between conflicting claims, and `incremental` keeps the result up to date.
-//! - `replicas` and `replicate` keep cluster-wide records on several nodes.
+//! - `replicas`, `table` and `replicate` keep cluster-wide records on several nodes.
+//! - `editable` has what the objects of operators have in common, and `command` the commands that restore them.
 //! - `machine` is the state machine of one node.
 //! - `guard` protects the datapath from a mass deletion.
 
 mod blocks;
+mod command;
+mod editable;
 pub mod guard;
 pub mod incremental;
 mod index;
@@ -20,8 +23,9 @@ pub mod liveness;
 pub mod machine;
 pub mod record;
 mod replicas;
-mod replicate;
+pub(crate) mod replicate;
 pub mod resolve;
+mod table;
 #[cfg(test)]
 mod tests;
 mod vni;

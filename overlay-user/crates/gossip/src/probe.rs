@@ -1,81 +1,110 @@
 //! Probes the hosts of silent nodes.
 //!
-//! When an agent dies, its host's kernel keeps forwarding. A live host rejects a TCP connection to a closed port, which
-//! takes no privileges to test and no responder. If a firewall drops that traffic, the host's eBPF programs still reply
-//! to path probes over VXLAN.
+//! When an agent dies, its host's kernel keeps forwarding, and its programs reply to probes with the node's ID.
 
 use std::{
-    io::ErrorKind,
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
 
-use overlay_common::alias;
-use overlay_probe::Probes;
+use overlay_common::probe::NodeId;
+use overlay_model::config::VXLAN_PORT;
 use tokio::{
-    net::TcpStream,
-    select,
     sync::Mutex,
     task::JoinSet,
     time::{sleep, timeout},
 };
 
-use super::engine::Gossiper;
+use super::{
+    engine::Gossiper,
+    host::{Host, Silent},
+    locator::Target,
+    membership::{
+        liveness::{Alive, EXPIRY},
+        record::{Member, NodeRecord},
+    },
+};
 
 /// Interval between probe rounds.
 const PERIOD: Duration = Duration::from_millis(500);
 /// Timeout for a reply.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of hosts probed per round.
+/// Maximum number of dead hosts probed per round.
 const MAX_CONCURRENT: usize = 64;
 
-/// A silent node.
-struct Silent {
-    name: String,
-    /// Its gossip address, unless another host may respond there.
-    address: Option<SocketAddr>,
-    /// The addresses of its path probes.
-    vteps: Vec<IpAddr>,
-}
-
 impl Silent {
-    fn of(engine: &Gossiper, probes: &Probes, name: &str) -> Option<Self> {
-        let node = engine.target(name)?;
-        let mut vteps = probes.addresses_of(alias::of(name));
-        if !node.nat.is_behind() {
-            vteps.extend(&engine.machine.known().node(name)?.vteps);
-            return Some(Self { name: name.to_owned(), address: Some(node.listens), vteps });
+    /// A node that only its own programs can prove to be up.
+    pub(crate) fn new(name: &str, node: &NodeRecord, member: Option<Member>, from: Vec<IpAddr>) -> Self {
+        let port = node.vxlan_port.unwrap_or(VXLAN_PORT);
+        Self {
+            name: name.to_owned(),
+            id: NodeId::from_bits(member.unwrap_or_default().id),
+            vteps: node
+                .vteps
+                .iter()
+                .chain(&node.nat.public_address)
+                .map(|ip| SocketAddr::new(*ip, port))
+                .collect(),
+            from,
+            tcp: None,
         }
-        // Another host may have its private address, or have taken over its public one.
-        let own = engine.target(engine.machine.name());
-        let mut others = engine.targets().chain(own).filter(|other| other.name != name);
-        let address = node.public().filter(|public| others.all(|other| other.public() != Some(*public)));
-        Some(Self { name: name.to_owned(), address, vteps })
+    }
+
+    fn of(engine: &Gossiper, name: &str) -> Option<Self> {
+        let (machine, known) = (&engine.machine, engine.machine.known());
+        let (target, own) = (engine.target(name)?, engine.target(machine.name())?);
+        let mut silent =
+            Self::new(name, known.node(name)?, known.member(name), known.node(own.name)?.vteps.clone());
+        // Private addresses are not unique across NAT.
+        let address =
+            |node: &Target<'_>| if node.nat.is_behind() { node.public() } else { Some(node.listens) };
+        let mut running = engine
+            .targets()
+            .chain([own])
+            .filter(|other| other.name != name && machine.alive(other.name) == Alive::Up);
+        let at = address(&target);
+        if running.any(|other| address(&other) == at) {
+            silent.vteps.retain(|vtep| at.is_none_or(|taken| taken.ip() != vtep.ip()));
+        } else if silent.id == NodeId::NONE || target.nat.is_behind() || own.nat.is_behind() {
+            // A NAT need not pass VXLAN. Any host may send the RST, so it does not keep a node for good.
+            let is_recent = machine.liveness.silence(name)?.agent < EXPIRY;
+            silent.tcp = if is_recent { at } else { None };
+        }
+        Some(silent)
+    }
+
+    /// Whether the node's host replies in time.
+    pub(crate) async fn replies(&self, host: &dyn Host) -> bool {
+        timeout(TIMEOUT, host.reaches(self)).await == Ok(true)
     }
 }
 
 /// Probes until the engine stops.
-pub(super) async fn run(engine: Arc<Mutex<Gossiper>>, probes: Probes) {
+pub(super) async fn run(engine: Arc<Mutex<Gossiper>>, host: Arc<dyn Host>) {
     let mut last = String::new();
     loop {
-        sleep(PERIOD).await;
         let silent = {
             let engine = engine.lock().await;
-            let names = next(engine.machine.silent(), &last);
-            last = names.last().map_or(last, |name| (*name).to_owned());
-            names.into_iter().filter_map(|name| Silent::of(&engine, &probes, name)).collect::<Vec<_>>()
+            let members = engine.machine.silent().into_iter().filter(|name| !engine.machine.has_left(name));
+            // However many are dead, the others must reply within the timeout.
+            let (visible, dead): (Vec<_>, _) =
+                members.partition(|name| engine.machine.alive(name).is_visible());
+            let dead = next(dead, &last);
+            last = dead.last().map_or(last, |name| (*name).to_owned());
+            visible.into_iter().chain(dead).filter_map(|name| Silent::of(&engine, name)).collect::<Vec<_>>()
         };
         let mut probed = JoinSet::new();
-        for Silent { name, address, vteps } in silent {
-            let probes = probes.clone();
-            probed.spawn(async move { replies(address, &probes, vteps).await.then_some(name) });
+        for node in silent {
+            let host = Arc::clone(&host);
+            probed.spawn(async move { node.replies(&*host).await.then_some(node.name) });
         }
         while let Some(reply) = probed.join_next().await {
             if let Ok(Some(name)) = reply {
                 engine.lock().await.machine.record_reply(&name);
             }
         }
+        sleep(PERIOD).await;
     }
 }
 
@@ -85,23 +114,6 @@ fn next<'n>(mut silent: Vec<&'n str>, last: &str) -> Vec<&'n str> {
     silent.rotate_left(probed);
     silent.truncate(MAX_CONCURRENT);
     silent
-}
-
-/// Whether a host replies. The TCP port with the gossip port's number is normally closed; an accepted connection counts
-/// too.
-async fn replies(address: Option<SocketAddr>, probes: &Probes, vteps: Vec<IpAddr>) -> bool {
-    let by_tcp = async {
-        let Some(address) = address else { return false };
-        let refused = |error: &std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
-        TcpStream::connect(address).await.map_or_else(|error| refused(&error), |_connected| true)
-    };
-    let probed = async {
-        select! {
-            true = by_tcp => {}
-            () = probes.reaches(&vteps) => {}
-        }
-    };
-    timeout(TIMEOUT, probed).await.is_ok()
 }
 
 #[cfg(test)]

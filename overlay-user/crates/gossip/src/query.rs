@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
+    time::Duration,
 };
 
 use overlay_model::{
@@ -16,7 +17,7 @@ use super::{
     handle::{Gossip, Peer},
     membership::{
         ipam::{Ipam, IpamProblem},
-        record::{Key, Record, StoredPolicy},
+        record::{Key, LostEdit, Record, StoredPolicy},
         resolve::{Conflict, View},
     },
     transport::{SharedRing, Snapshot},
@@ -120,6 +121,7 @@ impl Gossip {
                 | Key::Endpoint(_)
                 | Key::Block(..)
                 | Key::Hold(_)
+                | Key::Meta(_)
                 | Key::Revocation(_)) => {
                     machine.known().record_set(&refused.node)?.records().get(key)?.clone()
                 }
@@ -127,6 +129,16 @@ impl Gossip {
             Some((refused, record))
         };
         refused.into_iter().filter_map(record).collect()
+    }
+
+    /// The accepted edits that have lost a conflict, with their objects, earliest first.
+    pub async fn lost_edits(&self) -> Vec<(Key, LostEdit)> {
+        self.with_engine(|engine| engine.machine.lost_edits()).await
+    }
+
+    /// The time since each peer's last heartbeat.
+    pub async fn silences(&self) -> BTreeMap<String, Duration> {
+        self.with_engine(Gossiper::silences).await
     }
 
     /// All nodes, including this one and those that are down.

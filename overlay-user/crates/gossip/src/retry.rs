@@ -1,11 +1,12 @@
 //! Changes that are retried while they wait for other nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use overlay_model::cluster::error::MembershipError;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    bootstrap,
     handle::{Gossip, POLL_INTERVAL},
     membership::machine::Machine,
 };
@@ -14,8 +15,25 @@ use super::{
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for a peer's deletion to reach this node.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an edit waits for the first sync.
+pub(crate) const FIRST_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Gossip {
+    /// Whether this node knows its cluster: it has founded it, or has had a peer's records. Waits briefly for those.
+    ///
+    /// The edits of any other node would later apply beside the cluster's own, or replace them.
+    pub async fn knows_cluster(&self) -> bool {
+        let dir = self.options.borrow().state_dir.clone();
+        let began = Instant::now();
+        while !self.engine.lock().await.has_synced() && bootstrap::expects_cluster(&dir) {
+            if began.elapsed() >= FIRST_SYNC_TIMEOUT {
+                return false;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        true
+    }
+
     /// Applies a change, retrying while an address block settles.
     pub(super) async fn change_when_settled<T>(
         &self,

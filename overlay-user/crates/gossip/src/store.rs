@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::membership::{
     known::{Known, RecordSet, reset_seq},
+    liveness::{Liveness, Silence},
     machine::{Change, Edits},
     record::{Key, NodeRecord, Record, RemovedNode},
 };
@@ -37,8 +38,10 @@ const MIN_LOG_BYTES: u64 = 64 << 10;
 /// A metadata entry among a peer's records: the record kinds that the writing version could parse. It skipped all
 /// others.
 const KINDS: (&str, &str) =
-    ("kinds", "node network endpoint block service revocation route published policy hold");
+    ("kinds", "node network endpoint block service revocation route published policy hold meta");
 
+/// A metadata entry among a peer's records: its `Silence`.
+const SILENCE: &str = "silence";
 /// A metadata entry among this node's records: the name under which they were published.
 const NAME: &str = "name";
 
@@ -85,6 +88,7 @@ pub(super) struct SavedPeer {
     pub(super) name: String,
     pub(super) generation: u64,
     pub(super) records: BTreeMap<Key, Record>,
+    pub(super) silence: Silence,
 }
 
 /// The state files.
@@ -168,18 +172,9 @@ impl Store {
 
     /// This node's saved node record.
     pub(super) fn own_node(&self) -> Option<NodeRecord> {
-        self.saved.iter().find_map(|(_, record)| match record {
-            Record::Node(node) => Some(node.clone()),
-            Record::Network(_)
-            | Record::Endpoint(_)
-            | Record::Block(_)
-            | Record::Service(_)
-            | Record::Hold(_)
-            | Record::Revocation(_)
-            | Record::Route(_)
-            | Record::Published(_)
-            | Record::Policy(_) => None,
-        })
+        self.saved
+            .iter()
+            .find_map(|(_, record)| if let Record::Node(node) = record { Some(node.clone()) } else { None })
     }
 
     /// Appends changes to the log of the generation that was last saved.
@@ -248,19 +243,26 @@ impl Store {
             }
             // Ignore an incomplete set.
             let is_complete = records.contains_key(&Key::Node);
-            is_complete.then_some(SavedPeer { name, generation: peer.generation, records })
+            let silence = peer
+                .records
+                .get(SILENCE)
+                .and_then(|text| serde_json::from_str(text).ok())
+                .unwrap_or_default();
+            is_complete.then_some(SavedPeer { name, generation: peer.generation, records, silence })
         };
         Ok(peers.into_iter().filter_map(saved_peer).collect())
     }
 
     /// Saves the records of all other nodes.
-    pub(super) fn save_peers(&self, known: &Known, own: &str) -> io::Result<()> {
+    pub(super) fn save_peers(&self, known: &Known, liveness: &Liveness, own: &str) -> io::Result<()> {
         let peers: BTreeMap<&str, Peer> = known
             .record_sets()
             .filter(|(name, _)| *name != own)
             .map(|(name, set)| {
                 let mut records = texts(RecordSet::records(set).iter());
                 records.insert(KINDS.0.to_owned(), KINDS.1.to_owned());
+                let silence = liveness.silence(name).and_then(|silence| serde_json::to_string(&silence).ok());
+                records.extend(silence.map(|text| (SILENCE.to_owned(), text)));
                 (name, Peer { generation: set.generation, records })
             })
             .collect();

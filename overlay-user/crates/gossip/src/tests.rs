@@ -1,6 +1,7 @@
 //! Real chitchat under paused time, over channels instead of sockets.
 
 mod identity;
+mod life;
 mod many;
 mod throttle;
 

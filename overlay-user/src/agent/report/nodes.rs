@@ -91,6 +91,7 @@ fn node_info(state: &State, probes: &Probes, node: &Node) -> NodeInfo {
     let next_hop = routed();
     let quality = vtep.map(|vtep| probes.quality(vtep)).unwrap_or_default();
     NodeInfo {
+        silent_ms: None,
         name: node.name.clone(),
         vtep: node.vteps.first().to_string(),
         vteps: addresses(node.vteps),
@@ -137,6 +138,7 @@ fn nat_path(state: &State, probes: &Probes, node: &Node) -> Option<NatPath> {
 fn member_info(known: Option<&NodeInfo>, member: &Member) -> NodeInfo {
     NodeInfo {
         name: member.name.clone(),
+        silent_ms: member.silence.map(|silence| silence.as_millis() as u64),
         vtep: member.vteps.first().to_string(),
         vteps: addresses(member.vteps),
         kind: "agent".into(),

@@ -48,6 +48,7 @@ impl Agent {
     /// Records the results of the engine's health checks.
     pub(in crate::agent) async fn check_engine(&mut self) {
         let Some(membership) = self.engine.membership() else { return };
+        self.health.set_lost_edits(membership.lost_edits().await);
         for (code, problem) in membership.check_health().await {
             self.health.update(code, problem);
         }

@@ -1,6 +1,6 @@
 //! Announces this node to its peers, and reports on them.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 
 use async_trait::async_trait;
 use overlay_api::{
@@ -19,7 +19,7 @@ use overlay_model::{
 };
 use overlay_util::words::quoted;
 
-use super::{GossipEngine, problems};
+use super::{GossipEngine, lost, problems};
 use crate::engine::{Member, Membership};
 
 #[async_trait]
@@ -68,7 +68,13 @@ impl Membership for GossipEngine {
     }
 
     async fn members(&self) -> Vec<Member> {
-        self.gossip.peers().await.into_iter().filter_map(member).collect()
+        let silences = self.gossip.silences().await;
+        self.gossip
+            .peers()
+            .await
+            .into_iter()
+            .filter_map(|peer| member(silences.get(&peer.name).copied(), peer))
+            .collect()
     }
 
     async fn record_reply(&self, node: &str) {
@@ -114,13 +120,17 @@ impl Membership for GossipEngine {
         problems::check(&self.gossip).await
     }
 
+    async fn lost_edits(&self) -> Vec<Problem> {
+        self.gossip.lost_edits().await.into_iter().map(lost::problem).collect()
+    }
+
     async fn status(&self) -> GossipStatus {
         problems::status(&self.gossip).await
     }
 }
 
 /// Converts a peer. Returns `None` if its record has no valid VTEP.
-fn member(peer: Peer) -> Option<Member> {
+fn member(silence: Option<Duration>, peer: Peer) -> Option<Member> {
     Some(Member {
         vteps: Vteps::of(peer.record.vteps.iter().copied())?,
         outage: match peer.alive {
@@ -137,5 +147,6 @@ fn member(peer: Peer) -> Option<Member> {
         version: peer.record.version,
         address: peer.address,
         rtt: peer.rtt,
+        silence,
     })
 }

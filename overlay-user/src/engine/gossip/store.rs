@@ -12,6 +12,7 @@ use overlay_api::{
 use overlay_gossip::{
     Gossip, definition,
     membership::{
+        machine::Machine,
         record::{Definition, Key, Record, StoredPolicy, is_managed},
         resolve::Conflict,
     },
@@ -30,6 +31,7 @@ use crate::engine::{ClusterAllocator, Rejected, RejectedEndpoint, Rejection, Sto
 impl Store for GossipEngine {
     async fn apply(&self, edit: Edit, options: EditOptions) -> ApiResult<()> {
         let gossip = &self.gossip;
+        check_joined(gossip).await?;
         match edit {
             Edit::CreateNetwork(create) => {
                 let vni = create.vni.map(request::vni).transpose()?;
@@ -74,10 +76,8 @@ impl Store for GossipEngine {
                 gossip.change(|machine| machine.delete_service(&id)).await?;
             }
             Edit::CreateRoute(RouteCreate { networks: [one, other] }) => {
-                match gossip.change(|machine| machine.create_route(&Route::new(&one, &other))).await {
-                    Err(EditError::RouteExists(_)) if options.replace => {}
-                    created => created?,
-                }
+                let create = if options.replace { Machine::put_route } else { Machine::create_route };
+                gossip.change(|machine| create(machine, &Route::new(&one, &other))).await?;
             }
             Edit::DeleteRoute(id) => {
                 let [one, other] = request::route_networks(&id)?;
@@ -124,6 +124,15 @@ impl Store for GossipEngine {
         };
         self.gossip.policies().await.into_iter().map(info).collect()
     }
+}
+
+async fn check_joined(gossip: &Gossip) -> ApiResult<()> {
+    if gossip.knows_cluster().await {
+        return Ok(());
+    }
+    Err(ApiError::unavailable(
+        "this node has never reached its cluster, so the change could conflict with what the cluster has; see `overlay status`, or make the change on another node",
+    ))
 }
 
 async fn name_endpoint(gossip: &Gossip, id: &str, labels: EndpointLabels) -> ApiResult<()> {

@@ -100,6 +100,7 @@ pub(super) fn drops() -> Vec<DropInfo> {
 
 pub(super) fn node() -> NodeInfo {
     NodeInfo {
+        silent_ms: Some(40),
         name: "h1".into(),
         vtep: "10.88.0.1".into(),
         vteps: vec!["10.88.0.1".into()],

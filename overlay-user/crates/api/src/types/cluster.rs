@@ -78,6 +78,9 @@ pub struct NodeInfo {
     /// How it is reached, if it or this node is behind NAT.
     #[serde(default)]
     pub path: Option<NatPath>,
+    /// The time since its agent's last heartbeat, in milliseconds.
+    #[serde(default)]
+    pub silent_ms: Option<u64>,
 }
 
 impl NodeInfo {

@@ -27,8 +27,14 @@ impl Gossiper {
 
     /// Pushes published changes to peers immediately.
     fn announce(&self) {
-        let mut peers: Vec<SocketAddr> =
-            self.addresses.keys().filter_map(|name| self.address(name)).collect();
+        let mut peers: Vec<SocketAddr> = self
+            .addresses
+            .keys()
+            .filter(|name| {
+                self.machine.alive(name) < Alive::Gone || self.machine.known().node(name).is_none()
+            })
+            .filter_map(|name| self.address(name))
+            .collect();
         // Rotate the list on each change, so that no peer is always updated last.
         let count = peers.len().max(1);
         peers.rotate_left((self.machine.version() % count as u64) as usize);
@@ -40,10 +46,16 @@ impl Gossiper {
         let alive = self.addresses.keys().filter(|name| self.machine.alive(name) == Alive::Up);
         let up: BTreeSet<SocketAddr> = alive.filter_map(|name| self.address(name)).collect();
         let direct = self.seen.keys().filter(|id| !self.routes.contains_key(&*id.node_id));
+        let silent = self
+            .machine
+            .silent()
+            .into_iter()
+            .filter(|name| !self.routes.contains_key(*name) && !self.machine.has_left(name));
         let unreachable = direct
             .map(|id| id.gossip_advertise_addr)
             .chain(self.routes.values().flatten().copied())
-            .chain(self.seeds.iter().copied())
+            .chain(silent.filter_map(|name| Some(self.target(name)?.listens)))
+            .chain(self.seeds.iter().chain(&self.expired).copied())
             .filter(|address| *address != self.own && !up.contains(address))
             .collect();
         self.pace.choose(&up, &unreachable).for_each(|peer| self.gossip_with(peer));

@@ -1,20 +1,56 @@
 //! Feeds the peer state that chitchat has received into the state machine.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use chitchat::{Chitchat, ChitchatId, NodeState};
 use tokio::time::Instant;
 
-use super::{DUPLICATE_HEARTBEATS, Gossiper, Seen};
+use super::{DUPLICATE_HEARTBEATS, Gossiper, Seen, relay};
+use crate::bootstrap::MAX_SEEDS;
 use crate::membership::{
-    known::Learned,
+    known::{Learned, MAX_NODES},
     record::{Key, Mode, NodeRecord},
 };
 
 impl Gossiper {
+    /// The time since each member's last heartbeat.
+    pub(crate) fn silences(&self) -> BTreeMap<String, Duration> {
+        let heard: BTreeMap<_, _> = self
+            .seen
+            .iter()
+            .filter_map(|(id, seen)| Some((&*id.node_id, seen.advanced?.elapsed())))
+            .collect();
+        let silence =
+            |name| heard.get(name).copied().or_else(|| Some(self.machine.liveness.silence(name)?.agent));
+        let members = self
+            .machine
+            .known()
+            .record_sets()
+            .filter(|(name, _)| *name != self.machine.name() && !self.machine.has_left(name));
+        members.filter_map(|(name, _)| Some((name.to_owned(), silence(name)?))).collect()
+    }
+
+    /// A measure of the memory in use: the length of everything that this engine holds about its peers, as text.
+    #[cfg(test)]
+    pub(crate) async fn size(&self) -> usize {
+        let Self { machine, seen, addresses, left, expired, ignored, relay_due, .. } = self;
+        let chitchat = self.chitchat.chitchat();
+        format!(
+            "{:?}",
+            (
+                machine,
+                seen,
+                addresses,
+                left,
+                expired,
+                ignored,
+                relay_due,
+                chitchat.lock().await.node_states()
+            )
+        )
+        .len()
+    }
+
     /// Applies new records from all peers.
     pub(super) fn apply_states(&mut self, chitchat: &Chitchat) {
         let own = chitchat.self_chitchat_id();
@@ -62,7 +98,12 @@ impl Gossiper {
         }
         let is_latest = self.machine.known().record_set(name).is_none_or(|set| set.generation <= generation);
         if now.advances > seen.advances && is_latest {
-            self.machine.record_heartbeat(name);
+            // The records of a dead node may be those from before a reboot, or of another host.
+            let is_dead = self.machine.known_generation(name).is_some_and(|known| known < generation)
+                && !self.machine.alive(name).is_visible();
+            if !is_dead || state.contains_key(&Key::Node.to_string()) {
+                self.machine.record_heartbeat(name);
+            }
             let address = id.gossip_advertise_addr;
             self.left.remove(&address);
             let former = self.addresses.insert(name.to_owned(), address).filter(|former| *former != address);
@@ -72,8 +113,10 @@ impl Gossiper {
         if state.max_version() <= seen.version || state.get(&Key::Node.to_string()).is_none() {
             return now;
         }
-        let mut updates: Vec<_> =
-            state.key_values_including_deleted().filter(|(_, value)| value.version > seen.version).collect();
+        let mut updates: Vec<_> = state
+            .key_values_including_deleted()
+            .filter(|(key, value)| value.version > seen.version && !relay::is_relayed(key))
+            .collect();
         updates.sort_unstable_by_key(|(_, value)| value.version);
         for (key, value) in updates {
             let text = (!value.is_deleted()).then_some(value.value.as_str());
@@ -82,6 +125,9 @@ impl Gossiper {
         }
         if state.last_gc_version() > seen.version {
             self.remove_missing(name, generation, state);
+        }
+        if self.machine.known().record_set(name).is_some() {
+            self.machine.liveness.introduce(name);
         }
         now.version = state.max_version();
         now
@@ -106,7 +152,7 @@ impl Gossiper {
         }
     }
 
-    /// Drops the nodes that chitchat has forgotten, and retires the addresses of nodes that have left.
+    /// Retires the addresses of the nodes that have left, were removed, or have expired.
     fn forget(&mut self, states: &BTreeMap<ChitchatId, NodeState>) {
         let known = self.machine.known();
         let has_left = |name: &str| known.node(name).is_some_and(|node| node.mode == Mode::Leaving);
@@ -115,18 +161,18 @@ impl Gossiper {
         let is_gone = |name: &str| known.record_set(name).is_none() && known.is_gone(name, 0);
         let gone = self.addresses.extract_if(.., |name, _| is_gone(name));
         self.left.extend(gone.map(|(_, address)| address));
-        let present: BTreeSet<&str> = states.keys().map(|id| &*id.node_id).collect();
-        let gone: BTreeSet<String> = self
-            .seen
-            .keys()
-            .map(|id| &*id.node_id)
-            .filter(|name| !present.contains(name))
-            .map(str::to_owned)
-            .collect();
-        for name in gone {
+        let is_known =
+            |name: &str| known.record_set(name).is_some() || states.keys().any(|id| *id.node_id == *name);
+        self.ignored.retain(|name, _| is_known(name));
+        let expired: Vec<_> = self.addresses.extract_if(.., |name, _| !is_known(name)).collect();
+        for (name, address) in expired {
             self.machine.forget(&name);
-            self.addresses.remove(&name);
-            self.ignored.remove(&name);
+            self.expired.retain(|other| *other != address);
+            self.expired.truncate(MAX_SEEDS - 1);
+            self.expired.push_front(address);
+        }
+        if self.left.len() > MAX_NODES + self.seeds.len() {
+            self.left.retain(|address| self.seeds.contains(address));
         }
         self.seen.retain(|id, _| states.contains_key(id));
     }
@@ -139,6 +185,7 @@ fn with_heartbeat(seen: Seen, state: &NodeState) -> Seen {
     Seen {
         heartbeat: seen.heartbeat.max(beat),
         advances: seen.advances.saturating_add(u32::from(has_advanced)),
+        advanced: has_advanced.then(Instant::now).or(seen.advanced),
         ..seen
     }
 }

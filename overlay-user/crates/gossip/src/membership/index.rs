@@ -14,10 +14,10 @@ use overlay_model::cluster::{EndpointId, ServiceId, vip_mac};
 
 use super::{
     record::{
-        Key, NetworkRecord, PolicyRecord, PublishedRecord, Record, RevocationRecord, RouteRecord,
-        ServiceRecord,
+        Checkpoint, Key, Kind, Meta, MetaKey, NetworkRecord, PolicyRecord, PublishedRecord, Record, Removal,
+        RevocationRecord, RouteRecord, ServiceRecord,
     },
-    replicas::Table,
+    table::{self, Past, Table},
 };
 
 /// Maximum number of endpoints tracked individually.
@@ -70,6 +70,8 @@ pub(super) struct Index {
     pub(super) routes: Table<RouteRecord>,
     pub(super) published: Table<PublishedRecord>,
     pub(super) policies: Table<PolicyRecord>,
+    pub(super) removals: Table<Removal>,
+    pub(super) checkpoints: Table<Checkpoint>,
     /// Reference counts of the MAC addresses of VIPs. An endpoint change that involves none of them affects no service.
     vips: HashMap<MacAddr, usize>,
     endpoints: usize,
@@ -196,6 +198,7 @@ impl Index {
                 self.policies.insert(name, node, record);
                 self.all_changed();
             }
+            (Key::Meta(key), Record::Meta(record)) => self.set_meta(node, key, Some(record)),
             // Nodes and holds are looked up by name and need no index.
             _ => {}
         }
@@ -205,6 +208,7 @@ impl Index {
     pub(super) fn remove(&mut self, node: &Arc<str>, key: &Key, record: &Record) {
         match key {
             Key::Node | Key::Hold(_) => return,
+            Key::Meta(key) => return self.set_meta(node, key, None),
             Key::Service(id) => return self.remove_service(node, id, record),
             Key::Endpoint(id) => return self.remove_endpoint(node, id, record),
             Key::Block(name, block) => {
@@ -220,6 +224,43 @@ impl Index {
             Key::Policy(name) => self.policies.remove(name, node),
         }
         self.all_changed();
+    }
+
+    fn set_meta(&mut self, node: &Arc<str>, key: &MetaKey, record: Option<&Meta>) {
+        match (key, record) {
+            (MetaKey::Member | MetaKey::Lost(..), _) => return,
+            (MetaKey::Lineage(key), _) => {
+                let Some(kind) = Kind::of(key) else { return };
+                let lineage = if let Some(Meta::Lineage(lineage)) = record { Some(lineage) } else { None };
+                table::set(&mut self.past(kind).lineages, &**key, node, lineage);
+                if kind == Kind::Service {
+                    return self.services_changed();
+                }
+            }
+            (MetaKey::Removal(name), Some(Meta::Removal(record))) => self.removals.insert(name, node, record),
+            (MetaKey::Removal(name), _) => self.removals.remove(name, node),
+            (MetaKey::Checkpoint(kind, author), _) => {
+                let id = (*kind, author.clone());
+                match record {
+                    Some(Meta::Checkpoint(record)) => self.checkpoints.insert(&id, node, record),
+                    _ => self.checkpoints.remove(&id, node),
+                }
+                let of_kind = self.checkpoints.live().filter(|((of, _), _)| of == kind);
+                self.past(*kind).checkpoints = of_kind.map(|(_, checkpoint)| checkpoint.clone()).collect();
+            }
+        }
+        self.all_changed();
+    }
+
+    const fn past(&mut self, kind: Kind) -> &mut Past {
+        match kind {
+            Kind::Network => &mut self.definitions.past,
+            Kind::Service => &mut self.services.past,
+            Kind::Route => &mut self.routes.past,
+            Kind::Published => &mut self.published.past,
+            Kind::Policy => &mut self.policies.past,
+            Kind::Revocation => &mut self.revocations.past,
+        }
     }
 
     fn remove_endpoint(&mut self, node: &Arc<str>, id: &EndpointId, record: &Record) {
@@ -256,7 +297,7 @@ impl Index {
         }
     }
 
-    fn remove_service(&mut self, node: &str, id: &ServiceId, record: &Record) {
+    fn remove_service(&mut self, node: &Arc<str>, id: &ServiceId, record: &Record) {
         if let Record::Service(record) = record {
             for mac in macs(record) {
                 if let Some(count) = self.vips.get_mut(&mac) {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     index::{Index, Touched},
-    record::{InvalidRecord, Key, NodeRecord, Record, RemovedNode},
+    record::{InvalidRecord, Key, Member, Meta, MetaKey, NodeRecord, Record, RemovedNode},
 };
 #[doc(hidden)]
 pub use crate::deprecated::known::*;
@@ -25,6 +25,8 @@ pub struct RecordSet {
     before: Option<BTreeMap<Key, Record>>,
     /// Whether `before` was loaded from this node's saved state, and so belongs to the same generation.
     is_restored: bool,
+    /// The number of `Meta` records in `records`. They have a limit of their own.
+    meta: usize,
 }
 
 impl RecordSet {
@@ -103,14 +105,27 @@ impl Known {
         self.record_sets.get(node)?.node()
     }
 
-    /// The removed nodes that any node lists, each with its last invalid generation.
-    pub(super) fn gone(&self) -> &[RemovedNode] {
-        &self.gone
+    /// A node's ID and clock; `None` for the versions before 0.4.0.
+    pub(crate) fn member(&self, node: &str) -> Option<Member> {
+        let record = self.record_sets.get(node)?.records().get(&Key::Meta(MetaKey::Member))?;
+        if let Record::Meta(Meta::Member(member)) = record { Some(*member) } else { None }
+    }
+
+    /// The removed nodes, each with its last invalid generation.
+    pub(super) fn gone(&self) -> impl Iterator<Item = (&str, u64)> {
+        let listed = self.gone.iter().map(|former| (former.node.as_str(), former.generation));
+        listed.chain(self.index.removals.live().map(|(node, generation)| (node.as_str(), *generation)))
+    }
+
+    /// The last invalid generation of a removed node.
+    pub(super) fn removed_generation(&self, node: &str) -> Option<u64> {
+        let listed = self.gone.iter().filter(|former| former.node == node).map(|former| former.generation);
+        listed.chain(self.index.removals.get(node).copied()).max()
     }
 
     /// Whether a generation of a node has been removed.
     pub fn is_gone(&self, node: &str, generation: u64) -> bool {
-        self.gone.iter().any(|former| former.node == node && generation <= former.generation)
+        self.removed_generation(node) >= Some(generation)
     }
 
     /// Rebuilds the list of removed nodes, which rarely changes.
@@ -221,8 +236,13 @@ fn put(
     if known == record.as_ref() {
         return Learned::Unchanged;
     }
-    if known.is_none() && set.records.len() >= MAX_RECORDS {
+    let is_meta = matches!(key, Key::Meta(_));
+    let used = if is_meta { set.meta } else { set.records.len() - set.meta };
+    if known.is_none() && used >= MAX_RECORDS {
         return Learned::OverLimit;
+    }
+    if is_meta {
+        set.meta = set.meta + usize::from(record.is_some()) - usize::from(known.is_some());
     }
     let count = record.as_ref().map_or(0, Record::count);
     if set.before.is_none() {

@@ -5,6 +5,8 @@
 
 use std::{collections::HashMap, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 use super::record::Mode;
 
 /// Minimum silence before a node can be declared dead.
@@ -13,6 +15,14 @@ pub const SILENCE: Duration = Duration::from_secs(4);
 pub const UPGRADE: Duration = Duration::from_mins(2);
 /// Silence after which a dead node's addresses can be reclaimed.
 pub const RECLAIM: Duration = Duration::from_mins(15);
+/// Silence after which the records of a dead node are dropped.
+pub(crate) const EXPIRY: Duration = Duration::from_hours(1);
+/// How long a dead node keeps its addresses after another node has last claimed them for it.
+pub(crate) const VOUCH: Duration = Duration::from_secs(30);
+/// The same for a node that is known only from its records.
+const INTRODUCTION: Duration = Duration::from_mins(2);
+/// The first reading of `Liveness::now`, which leaves room for the silence before this agent started.
+const START: Duration = Duration::from_hours(2);
 /// A longer gap between ticks means that this host stalled, and does not count as silence of its peers.
 const STALL: Duration = Duration::from_secs(1);
 /// Time credited for each consecutive stall, so that an overloaded host still detects failures, only later.
@@ -40,8 +50,19 @@ impl Alive {
     }
 }
 
+/// How long a node has been silent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Silence {
+    /// The time since its last heartbeat.
+    pub(crate) agent: Duration,
+    /// The time since that, or since its last probe reply.
+    pub(crate) host: Duration,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct LastSeen {
+    /// Until when it is not gone, whatever its silence.
+    vouched_until: Duration,
     heartbeat: Duration,
     reply: Duration,
     /// Whether the last contact was a heartbeat that ended a long silence.
@@ -70,7 +91,7 @@ impl Default for Liveness {
             peers: HashMap::new(),
             silence: SILENCE,
             clock: Duration::ZERO,
-            now: Duration::ZERO,
+            now: START,
             was_late: false,
             steady_until: None,
         }
@@ -106,6 +127,7 @@ impl Liveness {
         let now = self.now;
         let was_dead = |known: &LastSeen| now.saturating_sub(known.reply.max(known.heartbeat)) > self.silence;
         let last = LastSeen {
+            vouched_until: now,
             heartbeat: now,
             reply: now,
             has_just_returned: self.peers.get(node).is_some_and(was_dead),
@@ -117,6 +139,57 @@ impl Liveness {
         if before.is_none_or(|before| now.saturating_sub(before.heartbeat) > self.silence) {
             self.unsettle();
         }
+    }
+
+    /// Sets the silence of a node from the saved state. One whose host replied then gets the time to do so again.
+    pub(crate) fn restore(&mut self, node: &str, silence: Silence) {
+        let [agent, host] =
+            [silence.agent, silence.host].map(|time| if time > self.silence { time } else { Duration::ZERO });
+        self.insert(node, Silence { agent, host }, VOUCH);
+    }
+
+    /// Adds a node that this one has had no contact with as dead, unless it is known.
+    pub(crate) fn introduce(&mut self, node: &str) {
+        if !self.peers.contains_key(node) {
+            self.insert(node, Silence { agent: RECLAIM, host: RECLAIM }, INTRODUCTION);
+        }
+    }
+
+    fn insert(&mut self, node: &str, silence: Silence, vouched: Duration) {
+        let [heartbeat, reply] = [silence.agent, silence.host].map(|ago| self.now.saturating_sub(ago));
+        let last = LastSeen { vouched_until: self.now + vouched, heartbeat, reply, has_just_returned: false };
+        self.peers.insert(node.to_owned(), last);
+        self.unsettle();
+    }
+
+    /// Records that another node still counts a silent one as a member.
+    pub(crate) fn vouch(&mut self, node: &str) {
+        if let Some(last) = self.peers.get_mut(node)
+            && std::mem::replace(&mut last.vouched_until, self.now + VOUCH) < self.now
+        {
+            self.unsettle();
+        }
+    }
+
+    pub(crate) fn silence(&self, node: &str) -> Option<Silence> {
+        let last = self.peers.get(node)?;
+        let [agent, host] =
+            [last.heartbeat, last.heartbeat.max(last.reply)].map(|at| self.now.saturating_sub(at));
+        Some(Silence { agent, host })
+    }
+
+    /// Lets time pass, in which the heartbeats and replies that arrive now keep arriving.
+    #[cfg(test)]
+    pub(crate) fn skip(&mut self, duration: Duration) {
+        for last in self.peers.values_mut() {
+            for at in [&mut last.heartbeat, &mut last.reply, &mut last.vouched_until] {
+                if *at + self.silence >= self.now {
+                    *at += duration;
+                }
+            }
+        }
+        self.now += duration;
+        self.unsettle();
     }
 
     /// Records a probe reply from a node's host.
@@ -148,6 +221,7 @@ impl Liveness {
                 last.heartbeat + UPGRADE,
                 last_contact + self.silence,
                 last_contact + RECLAIM,
+                last.vouched_until,
             ]
         };
         let ends = self.peers.values().flat_map(ends).filter(|end| *end >= self.now);
@@ -167,7 +241,7 @@ impl Liveness {
             Alive::Upgrading
         } else if since_contact <= self.silence {
             Alive::AgentDown
-        } else if since_contact <= RECLAIM {
+        } else if since_contact <= RECLAIM || self.now <= last.vouched_until {
             Alive::Dead
         } else {
             Alive::Gone
@@ -196,6 +270,6 @@ impl Liveness {
 
     /// Elapsed time excluding stalls.
     pub fn now(&self) -> Duration {
-        self.now
+        self.now.saturating_sub(START)
     }
 }

@@ -4,21 +4,27 @@
 //! It has no I/O and no clock, so the simulator can drive it as the agent does.
 
 mod backends;
+mod claim;
+pub(crate) mod clock;
+pub(crate) mod collect;
 mod drained;
 mod earlier;
 mod endpoint;
 mod gone;
 mod hold;
+mod in_use;
 mod ipam;
 mod lease;
+pub(crate) mod lost;
 mod network;
 mod policy;
 mod published;
-mod replay;
+pub(crate) mod replay;
 mod revoke;
 mod route;
 mod service;
 mod starting;
+mod tick;
 mod update;
 
 use std::{
@@ -37,9 +43,7 @@ use super::{
     known::{Known, Learned, RecordSet},
     limits::Limits,
     liveness::{Alive, Liveness},
-    record::{Key, MAX_COUNT, Mode, NodeRecord, Record, Stamp},
-    replicas::Replicated,
-    replicate,
+    record::{History, Key, Kind, MAX_COUNT, Mode, NodeRecord, Record, Stamp},
     resolve::{self, View, Visible},
 };
 #[doc(hidden)]
@@ -55,11 +59,12 @@ pub struct Machine {
     generation: u64,
     /// The latest generation of this node that peers have reported.
     remote_generation: Option<u64>,
-    /// The Lamport clock: the highest count of any known claim.
+    /// The `clock`: at least the highest count of any known claim.
     count: u64,
+    time: clock::Time,
     known: Known,
     limits: Limits,
-    liveness: Liveness,
+    pub(crate) liveness: Liveness,
     /// Claim times of blocks that may still be settling.
     unsettled: BTreeMap<(String, IpNet), Duration>,
     /// Addresses allocated to an external IPAM client that have no endpoint yet, with the time of allocation.
@@ -80,6 +85,13 @@ pub struct Machine {
     /// Cache of the selectors of the policies, with its index version.
     named: (u64, HashSet<Selector>),
     edits: Edits,
+    in_use: in_use::InUse,
+    /// The edits that the next checkpoint of each kind covers.
+    prepared: BTreeMap<Kind, History>,
+    /// The time of the last scan for tombstones and expired nodes.
+    scanned: Duration,
+    /// When this node last reported a lost edit.
+    reported: Duration,
     /// Fault injection: lets a deleted network reappear.
     #[cfg(feature = "broken")]
     is_broken: bool,
@@ -109,6 +121,11 @@ impl Machine {
             networks: (0, BTreeMap::new()),
             named: (0, HashSet::new()),
             edits: Edits::new(),
+            time: clock::Time::default(),
+            in_use: in_use::InUse::default(),
+            prepared: BTreeMap::new(),
+            scanned: Duration::ZERO,
+            reported: Duration::ZERO,
             #[cfg(feature = "broken")]
             is_broken: false,
         };
@@ -156,12 +173,19 @@ impl Machine {
     /// Restores a peer's records from the saved state. This counts as a heartbeat.
     pub fn restore(&mut self, node: &str, generation: u64, records: BTreeMap<Key, Record>) {
         if node != self.name {
-            self.count = records.values().map(Record::count).fold(self.count, u64::max);
-            self.known.restore(node, generation, records);
             self.liveness.record_heartbeat(node);
-            self.version += 1;
-            self.forget_gone();
+            self.replace_records(node, generation, records);
         }
+    }
+
+    /// Replaces a peer's records with a copy that does not come from that peer.
+    pub(crate) fn replace_records(&mut self, node: &str, generation: u64, records: BTreeMap<Key, Record>) {
+        self.count = records.values().map(Record::count).fold(self.count, u64::max);
+        self.known.restore(node, generation, records);
+        self.liveness.introduce(node);
+        self.liveness.unsettle();
+        self.version += 1;
+        self.forget_gone();
     }
 
     /// This node's records.
@@ -199,7 +223,10 @@ impl Machine {
         if mode(&self.known) != before {
             self.liveness.unsettle();
         }
-        self.forget_gone();
+        // The node record ends a batch.
+        if key == "node" {
+            self.forget_gone();
+        }
         learned
     }
 
@@ -242,7 +269,7 @@ impl Machine {
         self.liveness.silent()
     }
 
-    /// Forgets a dead peer that the engine has dropped.
+    /// Forgets a peer and its records.
     pub fn forget(&mut self, node: &str) {
         self.known.forget(node);
         self.liveness.forget(node);
@@ -262,7 +289,16 @@ impl Machine {
             return Alive::Up;
         }
         match set.node() {
-            Some(record) => self.liveness.state(node, record.mode),
+            Some(record) => match self.liveness.state(node, record.mode) {
+                // The programs reply throughout a restart of the agent, so this host has shut down.
+                Alive::Upgrading
+                    if self.known.member(node).is_some()
+                        && self.liveness.state(node, Mode::Up) == Alive::Dead =>
+                {
+                    Alive::Dead
+                }
+                alive => alive,
+            },
             // Its record set is still incomplete.
             None => Alive::Gone,
         }
@@ -291,47 +327,6 @@ impl Machine {
     pub fn update_view(&mut self, tracked: &mut TrackedView) -> ViewUpdate {
         let touched = self.known.take_touched();
         tracked.update(&self.known, &self.visible(), self.limits, touched)
-    }
-
-    /// Advances time, updates this node's replicas, and releases blocks that it has lost to later claims.
-    pub fn tick(&mut self, now: Duration) {
-        self.liveness.tick(now);
-        self.release_idle_blocks();
-        let is_same = self.liveness.is_steady() || !self.refresh_liveness();
-        if self.seen == self.version {
-            return;
-        }
-        self.replay_lost_edits();
-        self.identify_new_backends();
-        self.record_backends();
-        if !is_same || self.replicated_version != self.known.index().replicated_version() {
-            self.restore_network_settings();
-            self.delete_orphaned_routes();
-            self.rename_displaced_policies();
-            self.delete_orphaned_policies();
-            self.release_started();
-            self.delete_orphaned_host_endpoints();
-            let up = self.states.iter().filter(|(_, alive)| *alive == Alive::Up);
-            let up: Vec<&str> = up.map(|(node, _)| node.as_str()).collect();
-            for change in replicate::changes(&self.known, &self.name, &up) {
-                self.publish(change.key, change.record);
-            }
-            self.replicated_version = self.known.index().replicated_version();
-        }
-        self.release_lost_blocks();
-        self.seen = self.version;
-    }
-
-    /// Records the liveness of every node and returns whether any changed.
-    fn refresh_liveness(&mut self) -> bool {
-        self.liveness.settle();
-        let states = || self.known.record_sets().map(|(node, set)| (node, self.alive_by(node, set)));
-        if states().eq(self.states.iter().map(|(node, alive)| (node.as_str(), *alive))) {
-            return false;
-        }
-        self.states = states().map(|(node, alive)| (node.to_owned(), alive)).collect();
-        self.version += 1;
-        true
     }
 
     /// A counter that changes whenever the view may have changed.
@@ -372,17 +367,6 @@ impl Machine {
         }
         self.count += 1;
         Ok(Stamp { count: self.count, node: self.name.clone() })
-    }
-
-    /// Publishes a replicated record under a new stamp.
-    fn claim<R: Replicated>(
-        &mut self,
-        id: &R::Id,
-        record: impl FnOnce(Stamp) -> R,
-    ) -> Result<(), MembershipError> {
-        let record = record(self.stamp()?).record();
-        self.publish(R::key(id), Some(record));
-        Ok(())
     }
 
     fn publish(&mut self, key: Key, record: Option<Record>) {

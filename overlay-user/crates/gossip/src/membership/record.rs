@@ -8,6 +8,7 @@
 mod endpoint;
 mod history;
 mod invalid;
+mod meta;
 mod network;
 mod network_edit;
 mod node;
@@ -31,6 +32,7 @@ pub use self::{
     endpoint::EndpointRecord,
     history::History,
     invalid::InvalidRecord,
+    meta::{Cause, Checkpoint, Kind, Lineage, LostEdit, Member, Meta, MetaKey, Removal},
     network::{Definition, HoldRecord, NetworkRecord},
     node::{Mode, NodeRecord, RemovedNode},
     policy::{MAX_POLICY_BYTES, PolicyRecord, StoredPolicy, is_managed},
@@ -40,12 +42,16 @@ pub use self::{
     size::MAX_BYTES,
     stamp::Stamp,
 };
-pub(super) use self::{network::MAX_PREFIXES, network_edit::NetworkEdit, size::is_too_large};
+pub(super) use self::{
+    meta::MAX_META_BYTES,
+    network::MAX_PREFIXES,
+    network_edit::{NetworkEdit, Prefer},
+    size::is_too_large,
+};
 #[doc(hidden)]
 pub use crate::deprecated::record::*;
 
-/// Maximum number of removed nodes that a node lists. All nodes forget a removed node within an hour, so the most
-/// recent entries suffice.
+/// Maximum number of removed nodes in a node's own record, which the versions before 0.4.0 read.
 pub const MAX_GONE: usize = 8;
 /// The highest valid Lamport count. A node that has seen it makes no more claims, which its peers would reject.
 pub(super) const MAX_COUNT: u64 = 1 << 62;
@@ -73,9 +79,17 @@ pub enum Key {
     Policy(String),
     /// A network that the node's Docker engine uses, by name.
     Hold(String),
+    /// A record about members or edits.
+    Meta(MetaKey),
 }
 
 impl Key {
+    /// Whether the record belongs to the cluster rather than to the node that publishes it.
+    pub(super) const fn is_replicated(&self) -> bool {
+        Kind::of(self).is_some()
+            || matches!(self, Self::Meta(MetaKey::Lineage(_) | MetaKey::Removal(_) | MetaKey::Checkpoint(..)))
+    }
+
     /// The endpoint ID, if this is an endpoint key.
     pub const fn endpoint(&self) -> Option<&EndpointId> {
         if let Self::Endpoint(id) = self { Some(id) } else { None }
@@ -125,6 +139,8 @@ pub enum Record {
     Policy(PolicyRecord),
     /// The value of `Key::Hold`.
     Hold(HoldRecord),
+    /// The value of `Key::Meta`.
+    Meta(Meta),
 }
 
 /// A leased block.
@@ -165,6 +181,7 @@ impl fmt::Display for Key {
             Self::Published(at) => write!(f, "published/{at}"),
             Self::Policy(name) => write!(f, "policy/{name}"),
             Self::Hold(network) => write!(f, "hold/{network}"),
+            Self::Meta(key) => key.fmt(f),
         }
     }
 }
@@ -173,6 +190,13 @@ impl FromStr for Key {
     type Err = InvalidRecord;
 
     fn from_str(text: &str) -> Result<Self, InvalidRecord> {
+        Self::parse_plain(text).or_else(|error| MetaKey::parse(text).map(Self::Meta).ok_or(error))
+    }
+}
+
+impl Key {
+    /// Parses any key but a `MetaKey`, so that those cannot nest.
+    fn parse_plain(text: &str) -> Result<Self, InvalidRecord> {
         let named = |name: &str, is_host: bool| {
             check_name(name, is_host).map(|()| name.to_owned()).map_err(|_| InvalidRecord::Key)
         };
@@ -219,6 +243,7 @@ impl Record {
             Self::Published(record) => serde_json::to_string(record),
             Self::Policy(record) => serde_json::to_string(record),
             Self::Hold(record) => serde_json::to_string(record),
+            Self::Meta(record) => serde_json::to_string(record),
         };
         // Cannot fail: all fields are strings, numbers or lists of them.
         text.unwrap_or_default()
@@ -230,6 +255,8 @@ impl Record {
             service::MAX_BYTES
         } else if matches!(key, Key::Policy(_)) {
             MAX_POLICY_BYTES
+        } else if matches!(key, Key::Meta(_)) {
+            MAX_META_BYTES
         } else {
             MAX_BYTES
         };
@@ -249,6 +276,7 @@ impl Record {
             Key::Published(_) => Self::Published(value(text)?),
             Key::Policy(_) => Self::Policy(value(text)?),
             Key::Hold(_) => Self::Hold(value(text)?),
+            Key::Meta(key) => Self::Meta(Meta::parse(key, text)?),
         };
         if record.count() <= MAX_COUNT && record.is_valid() { Ok(record) } else { Err(InvalidRecord::Value) }
     }
@@ -257,6 +285,7 @@ impl Record {
     pub fn count(&self) -> u64 {
         match self {
             Self::Node(_) | Self::Hold(_) => 0,
+            Self::Meta(record) => record.count(),
             Self::Network(record) => record.stamp.count,
             Self::Endpoint(record) => record.count,
             Self::Block(record) => record.count,
@@ -298,6 +327,7 @@ impl Record {
                     && record.bypasses.iter().all(|bypass| named(&bypass.network))
             }
             Self::Block(_) | Self::Hold(_) => true,
+            Self::Meta(record) => record.is_valid(),
             Self::Revocation(record) => named(&record.stamp.node),
             // Ignoring a policy whose rules are invalid would leave its endpoints open.
             Self::Policy(record) => named(&record.stamp.node),

@@ -2,13 +2,13 @@
 //!
 //! To add a kind, implement `Replicated` for its record, give it a `Table` in the index, and list that in `replicate`.
 
-use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use overlay_model::cluster::{NodePort, Route, ServiceId};
 
 use super::record::{
-    Definition, Forward, Key, NetworkRecord, PolicyRecord, PublishedRecord, Record, RevocationRecord,
-    RouteRecord, ServiceDefinition, ServiceRecord, Stamp, StoredPolicy,
+    Checkpoint, Definition, Forward, Key, Kind, Meta, MetaKey, NetworkRecord, PolicyRecord, PublishedRecord,
+    Record, Removal, RevocationRecord, RouteRecord, ServiceDefinition, ServiceRecord, Stamp, StoredPolicy,
 };
 
 /// A kind of record that other nodes republish on behalf of its creator.
@@ -214,62 +214,48 @@ impl Replicated for PolicyRecord {
     }
 }
 
-/// The replicas of one object, by publishing node.
-pub(super) type Replicas<R> = BTreeMap<Arc<str>, R>;
+impl Replicated for Removal {
+    type Id = String;
+    type Value = u64;
 
-/// The replicas of all objects of one kind.
-#[derive(Clone, Debug)]
-pub(super) struct Table<R: Replicated>(BTreeMap<R::Id, Replicas<R>>);
+    fn key(id: &String) -> Key {
+        Key::Meta(MetaKey::Removal(id.clone()))
+    }
 
-impl<R: Replicated> Default for Table<R> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
+    fn stamp(&self) -> &Stamp {
+        &self.stamp
+    }
+
+    fn value(&self) -> Option<&u64> {
+        Some(&self.generation)
+    }
+
+    fn supersedes(&self, other: &Self) -> bool {
+        (self.generation, &self.stamp) > (other.generation, &other.stamp)
+    }
+
+    fn record(&self) -> Record {
+        Record::Meta(Meta::Removal(self.clone()))
     }
 }
 
-impl<R: Replicated> Table<R> {
-    /// Sets the replica that a node publishes.
-    pub(super) fn insert(&mut self, id: &R::Id, node: &Arc<str>, record: &R) {
-        self.0.entry(id.clone()).or_default().insert(Arc::clone(node), record.clone());
+impl Replicated for Checkpoint {
+    type Id = (Kind, String);
+    type Value = Self;
+
+    fn key((kind, author): &Self::Id) -> Key {
+        Key::Meta(MetaKey::Checkpoint(*kind, author.clone()))
     }
 
-    /// Removes a node's replica, and the object with its last replica.
-    pub(super) fn remove(&mut self, id: &R::Id, node: &str) {
-        if let Some(replicas) = self.0.get_mut(id) {
-            replicas.remove(node);
-            if replicas.is_empty() {
-                self.0.remove(id);
-            }
-        }
+    fn stamp(&self) -> &Stamp {
+        &self.stamp
     }
 
-    /// The winning record of an object, which may be a tombstone.
-    pub(super) fn latest<Q: Ord + ?Sized>(&self, id: &Q) -> Option<&R>
-    where
-        R::Id: Borrow<Q>,
-    {
-        winner(self.0.get(id)?)
+    fn value(&self) -> Option<&Self> {
+        Some(self)
     }
 
-    /// The content of an object, unless it is unknown or deleted.
-    pub(super) fn get<Q: Ord + ?Sized>(&self, id: &Q) -> Option<&R::Value>
-    where
-        R::Id: Borrow<Q>,
-    {
-        self.latest(id)?.value()
+    fn record(&self) -> Record {
+        Record::Meta(Meta::Checkpoint(self.clone()))
     }
-
-    /// Every object, including deleted ones, with its winning record and all its replicas.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&R::Id, &R, &Replicas<R>)> {
-        self.0.iter().filter_map(|(id, replicas)| Some((id, winner(replicas)?, replicas)))
-    }
-
-    /// The objects that exist, whether or not they are in effect.
-    pub(super) fn live(&self) -> impl Iterator<Item = (&R::Id, &R::Value)> {
-        self.entries().filter_map(|(id, record, _)| Some((id, record.value()?)))
-    }
-}
-
-fn winner<R: Replicated>(replicas: &Replicas<R>) -> Option<&R> {
-    replicas.values().reduce(|best, record| if record.supersedes(best) { record } else { best })
 }

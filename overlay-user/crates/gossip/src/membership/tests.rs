@@ -172,7 +172,7 @@ fn node_record_is_last_in_each_batch() {
     one.set_mode(Mode::Upgrading);
     one.create_network("blue", None, blue()).expect("created");
     let changes = one.take_changes();
-    assert_eq!((changes.len(), seq(&changes)), (2, Some(2)));
+    assert_eq!((changes.len(), seq(&changes)), (3, Some(2)), "the network, its lineage and the node");
 }
 
 #[test]

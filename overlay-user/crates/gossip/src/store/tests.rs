@@ -171,7 +171,10 @@ fn known_after_a_restart(skipped: &[&str], kinds: Option<&str>) -> usize {
     for (key, text) in published.iter().filter(|(key, _)| !skipped.contains(key)) {
         assert!(matches!(known.learn("h2", 1, key, Some(text)), Learned::Changed { .. }), "{key}");
     }
-    Store::open(dir.path()).expect("opened").save_peers(&known, "h1").expect("kept");
+    Store::open(dir.path())
+        .expect("opened")
+        .save_peers(&known, &crate::membership::liveness::Liveness::default(), "h1")
+        .expect("kept");
     let path = dir.path().join("peers.json");
     let mut peers: BTreeMap<String, super::Peer> =
         super::content(&fs::read(&path).expect("read")).expect("there");

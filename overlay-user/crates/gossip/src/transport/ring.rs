@@ -188,6 +188,24 @@ impl KeyRing {
         self.change(|ring| ring.keys.retain(|key| key.id() != id))
     }
 
+    /// Replaces all keys with one.
+    pub(crate) fn replace(&mut self, key: Key) -> Result<(), RingError> {
+        self.change(|ring| (ring.in_use, ring.keys) = (key.id(), vec![key]))
+    }
+
+    /// Whether a key was installed after the one in use.
+    pub(crate) fn is_next(&self, id: KeyId) -> bool {
+        self.keys.iter().skip_while(|key| key.id() != self.in_use).skip(1).any(|key| key.id() == id)
+    }
+
+    /// Reads the file again.
+    pub(super) fn reload(&mut self) -> Result<(), RingError> {
+        if let Some(path) = &self.path {
+            *self = Self::open(path)?;
+        }
+        Ok(())
+    }
+
     /// The keys, the one in use first.
     pub fn list(&self) -> Vec<Listed> {
         let listed = self.keys.iter().map(|key| Listed { id: key.id(), in_use: key.id() == self.in_use });

@@ -50,6 +50,11 @@ impl SharedRing {
         self.change(|ring| ring.remove(id))
     }
 
+    /// Reads the ring's file again.
+    pub(crate) fn reload(&self) -> Result<(), RingError> {
+        self.change(KeyRing::reload)
+    }
+
     /// See `KeyRing::list`.
     pub fn list(&self) -> Vec<Listed> {
         self.read(KeyRing::list)

@@ -195,7 +195,7 @@ problem_codes! {
         "run `overlay uninstall` here and where the token was made; then run `overlay cluster init --seed ADDRESS` there, with an address that all hosts reach";
     WrongKey, "wrong_key", Degraded,
         "a host sends gossip with a key that this node does not have",
-        "join it with this cluster's token, or install its key: overlay cluster key install";
+        "on the host with the outdated key, run `overlay cluster join` with the output of `overlay cluster token` on another node, or `overlay cluster key install` with that token and then `overlay cluster key use`";
     NameTaken, "name_taken", Degraded,
         "two nodes have the same name",
         "give one of them another node.name, and restart its agent";
@@ -205,6 +205,9 @@ problem_codes! {
     RecordLimit, "too_much", Degraded,
         "a node publishes more records than the limit, and the rest are ignored",
         "delete endpoints on that node";
+    EditLost, "edit_lost", Note,
+        "an accepted edit has lost to one that did not know it, usually across a partition",
+        "`overlay events` has the command that restores it; the note ends with the object's next edit, or after 7 days";
     MassDeletion, "mass_deletion", Degraded,
         "most remote endpoints disappeared at once, and are kept for a minute",
         "check their nodes; to confirm the deletion: overlay cluster accept";

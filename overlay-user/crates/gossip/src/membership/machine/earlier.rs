@@ -15,7 +15,7 @@ pub(super) enum Since {
     V0_4,
 }
 
-fn is_earlier(node: &NodeRecord, than: Since) -> bool {
+pub(super) fn is_earlier(node: &NodeRecord, than: Since) -> bool {
     let earlier: &[&str] = match than {
         Since::V0_3 => &["0.0.", "0.1.", "0.2."],
         Since::V0_4 => &["0.0.", "0.1.", "0.2.", "0.3."],

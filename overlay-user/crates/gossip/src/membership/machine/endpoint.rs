@@ -109,6 +109,9 @@ impl Machine {
         };
         record.shrink_to_fit();
         self.publish(Key::Endpoint(id.clone()), Some(Record::Endpoint(record)));
+        if !self.in_use.has(id.network()) {
+            self.keep_networks_in_use();
+        }
         Ok(id)
     }
 

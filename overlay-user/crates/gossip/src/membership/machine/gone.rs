@@ -1,11 +1,13 @@
-//! Removed nodes: those that were renamed, or that an operator removed.
+//! Removed nodes: those that have left, were renamed, or have expired, and those that an operator has removed.
 
 use overlay_model::cluster::error::MembershipError;
 
 use super::Machine;
 use crate::membership::{
-    liveness::Alive,
-    record::{MAX_GONE, NodeRecord, RemovedNode},
+    known::RecordSet,
+    liveness::{Alive, EXPIRY},
+    record::{Key, MAX_GONE, Mode, NodeRecord, Record, Removal, RemovedNode},
+    replicas::Replicated as _,
 };
 
 impl Machine {
@@ -32,25 +34,66 @@ impl Machine {
             gone.insert(0, RemovedNode { node: name.to_owned(), generation });
             NodeRecord { gone, ..node }
         });
+        self.record_removal(name, generation)
+    }
+
+    /// Removes a node in a way that outlasts this one, because a node that is away now may bring its records back.
+    fn record_removal(&mut self, name: &str, generation: u64) -> Result<(), MembershipError> {
+        let removal = Removal { stamp: self.stamp()?, generation };
+        self.publish(Removal::key(&name.to_owned()), Some(removal.record()));
         self.forget_gone();
         Ok(())
     }
 
-    /// Forgets the nodes that any node lists as removed.
-    pub(super) fn forget_gone(&mut self) {
-        let gone = self.known.gone().iter().filter(|former| former.node != self.name);
-        let known = |former: &&RemovedNode| {
-            self.known.record_set(&former.node).is_some_and(|set| set.generation <= former.generation)
+    /// Forgets the nodes that are gone, once their hosts have been silent for long. The expiry of one that has not left does
+    /// not bind the other side of a partition.
+    pub(super) fn forget_expired(&mut self) {
+        let is_expired = |node: &str| {
+            self.alive(node) == Alive::Gone
+                && self.liveness.silence(node).is_some_and(|silence| silence.host > EXPIRY)
         };
-        let gone: Vec<String> = gone.filter(known).map(|former| former.node.clone()).collect();
-        for node in gone {
+        let expired = self.known.record_sets().filter(|(node, _)| is_expired(node));
+        for (node, generation) in
+            expired.map(|(node, set)| (node.to_owned(), set.generation)).collect::<Vec<_>>()
+        {
+            if self.has_left(&node) {
+                let _clock_is_exhausted = self.record_removal(&node, generation);
+            }
             self.forget(&node);
+        }
+    }
+
+    /// Whether a node has announced that it leaves.
+    pub(crate) fn has_left(&self, node: &str) -> bool {
+        self.known.node(node).is_some_and(|node| node.mode == Mode::Leaving)
+    }
+
+    /// Forgets the removed nodes.
+    pub(super) fn forget_gone(&mut self) {
+        let is_known = |(node, generation): &(&str, u64)| {
+            *node != self.name && self.known.record_set(node).is_some_and(|set| set.generation <= *generation)
+        };
+        for node in self.known.gone().filter(is_known).map(|(node, _)| node.to_owned()).collect::<Vec<_>>() {
+            self.adopt_replicas(&node);
+            self.forget(&node);
+        }
+    }
+
+    /// Republishes the winning records that only a removed node has.
+    fn adopt_replicas(&mut self, node: &str) {
+        let is_only = |key: &Key, record: &Record| {
+            let mut others = self.known.record_sets().filter(|(other, _)| *other != node);
+            others.all(|(_, set)| set.records().get(key).is_none_or(|other| other.count() < record.count()))
+        };
+        let records = self.known.record_set(node).into_iter().flat_map(RecordSet::records);
+        let only = records.filter(|(key, record)| key.is_replicated() && is_only(key, record));
+        for (key, record) in only.map(|(key, record)| (key.clone(), record.clone())).collect::<Vec<_>>() {
+            self.publish(key, Some(record));
         }
     }
 
     /// The generation at which this running node was removed, if it was. It must restart with a higher one.
     pub fn removed_generation(&self) -> Option<u64> {
-        let own = self.known.gone().iter().filter(|former| former.node == self.name);
-        own.map(|former| former.generation).max().filter(|generation| *generation >= self.generation)
+        self.known.removed_generation(&self.name).filter(|generation| *generation >= self.generation)
     }
 }

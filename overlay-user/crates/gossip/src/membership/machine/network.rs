@@ -5,7 +5,8 @@ use overlay_model::cluster::error::MembershipError;
 
 use super::Machine;
 use crate::membership::{
-    record::{Definition, Key, NetworkRecord, Record},
+    editable::Editable,
+    record::{Definition, Key, NetworkRecord, Stamp},
     vni,
 };
 
@@ -70,16 +71,27 @@ impl Machine {
             return Err(MembershipError::VniTaken { vni, network: holder.name.clone() });
         }
         let network = Definition { vni: vni.get(), ..definition };
-        let record =
-            Record::Network(NetworkRecord { stamp: self.stamp()?, network: Some(network), history: None });
-        if !record.is_valid() {
+        if !network.is_valid() {
             return Err(MembershipError::NoSubnets);
         }
         // A node without route support may have deleted an earlier network of this name and left its routes behind.
         self.delete_routes(name)?;
         self.delete_policies(name)?;
-        self.publish(Key::Network(name.to_owned()), Some(record));
+        self.claim(&name.to_owned(), |stamp| NetworkRecord { stamp, network: Some(network), history: None })?;
         Ok(vni)
+    }
+
+    /// The stamp with which a network was deleted.
+    pub(super) fn deletion_of(&self, name: &str) -> Option<&Stamp> {
+        let latest = self.known.index().definitions.latest(name)?;
+        latest.network.is_none().then_some(&latest.stamp)
+    }
+
+    /// Publishes the tombstone of an object that the deletion of its network has left behind.
+    pub(super) fn delete_orphan<R: Editable>(&mut self, id: &R::Id, tombstone: &R, network: &str) {
+        let first = self.changes.len();
+        self.publish_edit(id, tombstone);
+        self.amend_lineages(first, |lineage| lineage.deleted_with = Some(network.to_owned()));
     }
 
     /// Sets the display name of a network.
@@ -110,9 +122,11 @@ impl Machine {
             let (id, node) = (id.clone(), node.to_owned());
             return Err(MembershipError::NetworkInUse { name: name.to_owned(), id, node });
         }
+        let first = self.changes.len();
         self.delete_services(name)?;
         self.delete_routes(name)?;
         self.delete_policies(name)?;
+        self.amend_lineages(first, |lineage| lineage.deleted_with = Some(name.to_owned()));
         let own: Vec<Key> = self.own().map(|(key, _)| key.clone()).collect();
         for key in own.into_iter().filter(|key| matches!(key, Key::Block(network, _) if network == name)) {
             self.publish(key, None);
@@ -124,7 +138,7 @@ impl Machine {
             stamp.count = 0;
         }
         let record = NetworkRecord { stamp, network: None, history: None };
-        self.publish(Key::Network(name.to_owned()), Some(Record::Network(record)));
+        self.publish_edit(&name.to_owned(), &record);
         self.delete_orphaned_host_endpoints();
         Ok(())
     }

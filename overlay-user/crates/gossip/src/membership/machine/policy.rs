@@ -8,15 +8,17 @@ use overlay_model::cluster::{
 
 use super::{Machine, earlier::Since};
 use crate::membership::{
+    editable::Editable as _,
     liveness::Alive,
     record::{
-        History, Key, MAX_COUNT, MAX_POLICY_BYTES, PolicyRecord, Record, Stamp, StoredPolicy, is_managed,
+        Cause, History, Key, MAX_COUNT, MAX_POLICY_BYTES, PolicyRecord, Record, Stamp, StoredPolicy,
+        is_managed,
     },
     resolve,
 };
 
 impl Machine {
-    /// Adds a policy. Does nothing if an identical one exists.
+    /// Adds a policy. An identical one may exist.
     ///
     /// # Errors
     ///
@@ -37,7 +39,8 @@ impl Machine {
         }
         let (policies, max) = (&self.known.index().policies, self.limits.policies);
         match policies.get(name) {
-            Some(existing) if *existing == stored => return Ok(()),
+            Some(existing) if *existing == stored && is_managed(name) => return Ok(()),
+            Some(existing) if *existing == stored => return self.reaffirm::<PolicyRecord>(&name.to_owned()),
             Some(_) if !replace => return Err(MembershipError::PolicyExists(name.to_owned())),
             None if policies.live().count() >= max => return Err(MembershipError::PolicyLimit(max)),
             Some(_) | None => {}
@@ -129,25 +132,27 @@ impl Machine {
         names.iter().try_for_each(|name| self.delete_policy(name))
     }
 
-    /// Deletes this node's records of policies whose network was deleted, which an earlier version leaves behind. Every
-    /// publisher of such a policy derives the same tombstone.
+    /// Deletes the policies whose network was deleted by a node that did not know them. Every publisher of such a policy
+    /// derives the same tombstone.
     pub(super) fn delete_orphaned_policies(&mut self) {
-        let orphaned = |(key, record): (&Key, &Record)| {
-            let Record::Policy(PolicyRecord { stamp, network_count, policy: Some(stored), history }) = record
-            else {
-                return None;
-            };
-            let latest = resolve::latest_network(&self.known, &stored.text.network)?;
-            (latest.network.is_none() && latest.stamp.count > *network_count).then(|| {
-                let stamp = Stamp { count: (stamp.count + 1).min(MAX_COUNT), node: stamp.node.clone() };
-                (
-                    key.clone(),
-                    PolicyRecord { stamp, network_count: 0, policy: None, history: history.clone() },
-                )
-            })
-        };
-        for (key, record) in self.own().filter_map(orphaned).collect::<Vec<_>>() {
-            self.publish(key, Some(Record::Policy(record)));
+        let own = self
+            .known
+            .index()
+            .policies
+            .entries()
+            .filter(|(.., replicas)| replicas.contains_key(self.name.as_str()));
+        let orphaned = own.filter_map(|(name, record, _)| {
+            let network = &record.policy.as_ref()?.text.network;
+            let deletion = self.deletion_of(network).filter(|stamp| stamp.count > record.network_count)?;
+            Some((name.clone(), record.clone(), network.clone(), record.stamp > *deletion))
+        });
+        for (name, record, network, is_later) in orphaned.collect::<Vec<_>>() {
+            let stamp =
+                Stamp { count: (record.stamp.count + 1).min(MAX_COUNT), node: record.stamp.node.clone() };
+            self.delete_orphan(&name, &record.deleted(stamp), &network);
+            if is_later && let Some(command) = record.command(&name, None) {
+                self.report(Key::Policy(name), record.stamp, Cause::Deleted, command);
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use super::Machine;
 use crate::membership::record::{Forward, PublishedRecord};
 
 impl Machine {
-    /// Publishes a service on a port of every node. Does nothing if it is already published there. A port published by
+    /// Publishes a service on a port of every node. It may be published there already. A port published by
     /// a label can be retargeted by another label; once a user publishes the same mapping, the user owns it.
     ///
     /// # Errors
@@ -18,7 +18,7 @@ impl Machine {
         if let Some(existing) = &existing {
             let is_same = (&existing.service, existing.port) == (&to.service, to.port);
             if is_same && (existing == to || to.managed && !existing.managed) {
-                return Ok(());
+                return if to.managed { Ok(()) } else { self.reaffirm::<PublishedRecord>(&at) };
             }
             let is_moved = to.managed && existing.managed;
             if !(is_same || is_moved) {

@@ -1,18 +1,25 @@
 //! Repeats this node's updates of a service or a network that lost to a concurrent update, so that both apply.
+//! Where both change the same setting, the later one wins, and the other is reported.
 
-use std::{collections::BTreeMap, mem};
+use std::{cmp::Reverse, collections::BTreeMap, mem};
 
 use overlay_model::cluster::{ServiceEdit, ServiceId, error::MembershipError};
 use serde::{Deserialize, Serialize};
 
 use super::Machine;
 use crate::membership::{
-    record::{History, NetworkEdit, NetworkRecord, Stamp, is_too_large},
+    command,
+    record::{
+        Cause, History, Key, Lineage, NetworkEdit, NetworkRecord, Prefer, ServiceDefinition, Stamp,
+        is_too_large,
+    },
     resolve,
 };
 
 /// Maximum number of updates that a node remembers.
-const MAX_EDITS: usize = 256;
+pub(crate) const MAX_EDITS: usize = 256;
+/// Maximum number of settings whose last update a lineage lists.
+const MAX_SETTINGS: usize = 32;
 
 /// This node's updates, by the Lamport count at which each was last applied.
 pub(crate) type Edits = BTreeMap<u64, OwnEdit>;
@@ -23,6 +30,9 @@ pub(crate) struct OwnEdit {
     /// The Lamport count at which it was first applied.
     count: u64,
     edit: Edit,
+    /// The counts of the updates that it has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replaces: Vec<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +41,54 @@ pub(super) enum Edit {
     Service(ServiceId, ServiceEdit),
     Network(String, NetworkEdit),
 }
+
+impl Edit {
+    fn key(&self) -> Key {
+        match self {
+            Self::Service(id, _) => Key::Service(id.clone()),
+            Self::Network(name, _) => Key::Network(name.clone()),
+        }
+    }
+
+    /// The settings that it changes. `LIST/ENTRY` is one entry of a list.
+    fn settings(&self) -> Vec<String> {
+        match self {
+            Self::Network(_, edit) => edit.settings(),
+            Self::Service(_, edit) => {
+                let mut names = Vec::new();
+                retain(edit, |name| {
+                    names.push(name.to_owned());
+                    true
+                });
+                names
+            }
+        }
+    }
+}
+
+/// The part of an edit that changes the settings which `keeps` accepts.
+fn retain(edit: &ServiceEdit, mut keeps: impl FnMut(&str) -> bool) -> ServiceEdit {
+    let mut edit = edit.clone();
+    edit.vips.take_if(|_| !keeps("vips"));
+    edit.ports.take_if(|_| !keeps("ports"));
+    edit.endpoints.take_if(|_| !keeps("endpoints"));
+    edit.label.take_if(|_| !keeps("label"));
+    edit.selectors.take_if(|_| !keeps("selectors"));
+    for ports in [&mut edit.add_ports, &mut edit.remove_ports] {
+        ports.retain(|port| keeps(&format!("ports/{}/{}", port.port, port.protocol)));
+    }
+    edit.add_endpoints.retain(|ip| keeps(&format!("endpoints/{ip}")));
+    edit.remove_endpoints.retain(|(_, ips)| ips.iter().all(|ip| keeps(&format!("endpoints/{ip}"))));
+    edit
+}
+
+/// Whether two settings are the same, or one is an entry of the other.
+fn overlap(one: &str, other: &str) -> bool {
+    one.split('/').zip(other.split('/')).all(|(one, other)| one == other)
+}
+
+/// Decides between two concurrent updates of a setting; `None` if there is only one.
+type Preference<'p> = &'p dyn Fn(&str) -> Option<Prefer>;
 
 impl Machine {
     /// The updates to save with this node's records.
@@ -48,7 +106,8 @@ impl Machine {
     pub(super) fn edit(&mut self, edit: Edit) -> Result<(), MembershipError> {
         // The history lists only a node's last edit, so the earlier ones must be included first.
         self.replay_lost_edits();
-        self.apply(OwnEdit { count: self.count + 1, edit })?;
+        let replaces = self.last_updates(&edit).values().map(|stamp| stamp.count).collect();
+        self.apply(OwnEdit { count: self.count + 1, edit, replaces }, &|_| None)?;
         if self.edits.len() > MAX_EDITS {
             self.edits.pop_first();
         }
@@ -66,8 +125,75 @@ impl Machine {
         };
         let lost: Vec<_> = edits.extract_if(.., is_lost).collect();
         self.edits = edits;
+        let last: BTreeMap<_, _> =
+            lost.iter().map(|(_, own)| ((own.edit.key(), own.edit.settings()), own.count)).collect();
         for (_, own) in lost {
-            let _is_obsolete = self.apply(own);
+            let is_last = last.get(&(own.edit.key(), own.edit.settings())) == Some(&own.count);
+            self.replay(own, is_last);
+        }
+    }
+
+    /// `is_last`: this node has not changed the same settings again.
+    fn replay(&mut self, own: OwnEdit, is_last: bool) {
+        let (key, stamp) = (own.edit.key(), Stamp { count: own.count, node: self.name.clone() });
+        let mut rivals = self.last_updates(&own.edit);
+        rivals.retain(|_, rival| rival.node != self.name && !own.replaces.contains(&rival.count));
+        let rival = |name: &str| {
+            rivals.iter().filter(|(other, _)| overlap(name, other)).map(|(_, rival)| rival).max()
+        };
+        let later =
+            |name: &str| rival(name).map(|rival| if stamp > *rival { Prefer::Own } else { Prefer::Other });
+        let restores_own = self.difference(&own.edit, &|_| Some(Prefer::Own), &later);
+        let restores_other = self.difference(&own.edit, &|name| rival(name).map(|_| Prefer::Other), &later);
+        let winner = rivals.values().max().or(self.latest(&own.edit).map(|(stamp, _)| stamp)).cloned();
+        let restores_all = self.difference(&own.edit, &later, &|_| Some(Prefer::Other));
+        let is_merged = self.apply(own, &later).is_ok();
+        if is_last
+            && let Some((command, winner)) = if is_merged { restores_own } else { restores_all }.zip(winner)
+        {
+            self.report(key.clone(), stamp.clone(), Cause::Later(winner.node), command);
+        }
+        if is_merged && let Some((command, loser)) = restores_other.zip(rivals.values().min()) {
+            self.report(key, loser.clone(), Cause::Later(self.name.clone()), command);
+        }
+    }
+
+    /// The last updates of the settings that an edit changes.
+    fn last_updates(&self, edit: &Edit) -> BTreeMap<String, Stamp> {
+        let past = match edit {
+            Edit::Service(..) => &self.known.index().services.past,
+            Edit::Network(..) => &self.known.index().definitions.past,
+        };
+        let lineage = self.latest(edit).and_then(|(stamp, _)| past.lineage(&edit.key(), stamp));
+        let (mut updates, own) =
+            (lineage.map(|lineage| lineage.settings.clone()).unwrap_or_default(), edit.settings());
+        updates.retain(|name, _| own.iter().any(|own| overlap(own, name)));
+        updates
+    }
+
+    /// The command that leads from the `actual` result of an edit to the `wanted` one; `None` if they are the same.
+    fn difference(&self, edit: &Edit, wanted: Preference<'_>, actual: Preference<'_>) -> Option<String> {
+        let index = self.known.index();
+        match edit {
+            Edit::Service(id, edit) => {
+                let current = index.services.get(id)?;
+                let [wanted, actual] = [wanted, actual].map(|prefer| {
+                    let part = retain(edit, |name| prefer(name) != Some(Prefer::Other));
+                    Some(
+                        ServiceDefinition::new(current.vni, part.apply(current.service.clone()).ok()?)
+                            .service,
+                    )
+                });
+                command::service(id, Some(&wanted?), Some(&actual?))
+            }
+            Edit::Network(name, edit) => {
+                let current = index.definitions.get(name)?;
+                command::network(
+                    name,
+                    Some(&edit.apply(current, wanted)?),
+                    Some(&edit.apply(current, actual)?),
+                )
+            }
         }
     }
 
@@ -82,34 +208,48 @@ impl Machine {
         }
     }
 
-    fn apply(&mut self, own: OwnEdit) -> Result<(), MembershipError> {
+    fn apply(&mut self, own: OwnEdit, prefer: Preference<'_>) -> Result<(), MembershipError> {
         let history = self.latest(&own.edit).map(|(stamp, history)| {
             let mut history = history.cloned().unwrap_or(History::since(stamp.count));
             history.add(&self.name, own.count);
             history
         });
-        let is_changed = match &own.edit {
-            Edit::Service(id, edit) => self.edit_service(id, edit, history)?,
-            Edit::Network(name, edit) => self.edit_network(name, edit, history)?,
-        };
-        if is_changed {
+        let applies = |name: &str| prefer(name) != Some(Prefer::Other);
+        let first = self.changes.len();
+        match &own.edit {
+            Edit::Service(id, edit) => self.edit_service(id, &retain(edit, applies), history)?,
+            Edit::Network(name, edit) => self.edit_network(name, edit, prefer, history)?,
+        }
+        if self.changes.len() > first {
+            let stamp = Stamp { count: own.count, node: self.name.clone() };
+            self.amend_lineages(first, |Lineage { settings, .. }| {
+                let changed = own.edit.settings().into_iter().filter(|name| applies(name));
+                settings.extend(changed.map(|name| (name, stamp.clone())));
+                let mut latest: Vec<_> = mem::take(settings).into_iter().collect();
+                latest.sort_by_key(|(_, stamp)| Reverse(stamp.count));
+                settings.extend(latest.into_iter().take(MAX_SETTINGS));
+            });
             self.edits.insert(self.count, own);
         }
         Ok(())
     }
 
-    /// Returns whether the edit changed anything. Its containers cannot prevent that, because some nodes have it already.
+    /// The network's containers cannot prevent this, because some nodes have the edit already.
     fn edit_network(
         &mut self,
         name: &String,
         edit: &NetworkEdit,
+        prefer: Preference<'_>,
         history: Option<History>,
-    ) -> Result<bool, MembershipError> {
-        let Some(merged) = edit.apply(&self.definition(name)?) else { return Ok(false) };
+    ) -> Result<(), MembershipError> {
+        let current = self.definition(name)?;
+        let Some(merged) = edit.apply(&current, prefer).filter(|merged| *merged != current) else {
+            return Ok(());
+        };
         let record = |stamp| {
             let record = NetworkRecord { stamp, network: Some(merged), history };
             if is_too_large(&record) { NetworkRecord { history: None, ..record } } else { record }
         };
-        self.claim(name, record).map(|()| true)
+        self.claim(name, record)
     }
 }

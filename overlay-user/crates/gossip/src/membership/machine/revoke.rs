@@ -17,12 +17,11 @@ impl Machine {
         }
         let was = self.known.index().is_revoked(node);
         match (was, revoked) {
-            (true, true) => return Ok(()),
             (false, true) if self.known.record_set(node).is_none() => {
                 return Err(MembershipError::NoNode(node.to_owned()));
             }
             (false, false) => return Err(MembershipError::NotRevoked(node.to_owned())),
-            (true, false) | (false, true) => {}
+            (true, _) | (false, true) => {}
         }
         self.claim(&node.to_owned(), |stamp| RevocationRecord { stamp, revoked })
     }

@@ -3,10 +3,7 @@
 use overlay_model::cluster::{Route, RouteGraph, error::MembershipError};
 
 use super::Machine;
-use crate::membership::{
-    record::{Key, Record, RouteRecord, Stamp},
-    resolve,
-};
+use crate::membership::{record::RouteRecord, resolve};
 
 impl Machine {
     /// Creates a route between two networks.
@@ -31,6 +28,18 @@ impl Machine {
         self.publish_route(route, Some([one.vni.get(), other.vni.get()]))
     }
 
+    /// Like `create_route`, but the route may exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the networks cannot be routed.
+    pub fn put_route(&mut self, route: &Route) -> Result<(), MembershipError> {
+        match self.create_route(route) {
+            Err(MembershipError::RouteExists(_)) => self.reaffirm::<RouteRecord>(route),
+            created => created,
+        }
+    }
+
     /// Deletes a route, whether or not it is in effect.
     ///
     /// # Errors
@@ -51,23 +60,21 @@ impl Machine {
         routes.iter().try_for_each(|route| self.publish_route(route, None))
     }
 
-    /// Deletes this node's records of routes whose network was deleted, which a node without route support leaves
-    /// behind. Every publisher of such a route derives the same tombstone.
+    /// Deletes the routes whose network was deleted by a node that did not know them. Every publisher of such a route derives
+    /// the same tombstone.
     pub(super) fn delete_orphaned_routes(&mut self) {
-        let deleted_after = |stamp: &Stamp, network: &str| {
-            let latest = resolve::latest_network(&self.known, network)?;
-            (latest.network.is_none() && latest.stamp > *stamp).then(|| latest.stamp.clone())
-        };
-        let orphaned = |(key, record): (&Key, &Record)| {
-            let (Key::Route(route), Record::Route(RouteRecord { stamp, vnis: Some(_) })) = (key, record)
-            else {
-                return None;
-            };
-            let deleted = route.names().into_iter().filter_map(|network| deleted_after(stamp, network));
-            Some((key.clone(), RouteRecord { stamp: deleted.max()?, vnis: None }))
-        };
-        for (key, record) in self.own().filter_map(orphaned).collect::<Vec<_>>() {
-            self.publish(key, Some(Record::Route(record)));
+        let routes = self.known.index().routes.entries();
+        let own = routes.filter(|(_, record, replicas)| {
+            record.vnis.is_some() && replicas.contains_key(self.name.as_str())
+        });
+        let orphaned = own.filter_map(|(route, record, _)| {
+            let deletions =
+                route.names().into_iter().filter_map(|name| Some((self.deletion_of(name)?, name)));
+            let (stamp, network) = deletions.max().filter(|(stamp, _)| **stamp > record.stamp)?;
+            Some((route.clone(), stamp.clone(), network.to_owned()))
+        });
+        for (route, stamp, network) in orphaned.collect::<Vec<_>>() {
+            self.delete_orphan(&route, &RouteRecord { stamp, vnis: None }, &network);
         }
     }
 

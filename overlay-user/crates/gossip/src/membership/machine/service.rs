@@ -6,7 +6,7 @@ use overlay_common::MacAddr;
 use overlay_model::cluster::{EndpointId, Network, Service, ServiceId, error::MembershipError, vip_mac};
 
 use super::{Machine, earlier::Since};
-use crate::membership::record::{History, Key, Record, ServiceDefinition, ServiceRecord};
+use crate::membership::record::{History, ServiceDefinition, ServiceRecord};
 
 impl Machine {
     /// Creates a service. If it has no VIP, one is allocated for each address family of its network.
@@ -166,7 +166,7 @@ impl Machine {
         }
         let record = self.identified(id, &record, |_| true).unwrap_or(record);
         self.release_pending_vips(id, record.service.as_ref());
-        self.publish(Key::Service(id.clone()), Some(Record::Service(record)));
+        self.publish_edit(id, &record);
         Ok(())
     }
 

@@ -20,13 +20,13 @@ impl Machine {
         self.edit(Edit::Service(id.clone(), edit.clone()))
     }
 
-    /// Applies an edit, and returns whether it changed anything.
+    /// Applies an edit. One that changes nothing here must still win over an earlier one that this node has not seen.
     pub(super) fn edit_service(
         &mut self,
         id: &ServiceId,
         edit: &ServiceEdit,
         history: Option<History>,
-    ) -> Result<bool, MembershipError> {
+    ) -> Result<(), MembershipError> {
         let network = self.network_of(id)?;
         let latest = self.latest_service(id).and_then(|record| Some((record.rev, record.service.clone()?)));
         let (rev, before) = latest.ok_or_else(|| MembershipError::NoService(id.clone()))?;
@@ -48,10 +48,10 @@ impl Machine {
         }
         self.check_stays_published(&network, id, &service)?;
         let after = ServiceDefinition::new(before.vni, service);
-        if after == before {
-            return Ok(false);
+        if *edit == ServiceEdit::default() {
+            return Ok(());
         }
-        self.publish_user_service(id, rev, after, history).map(|()| true)
+        self.publish_user_service(id, rev, after, history)
     }
 
     /// Changes the settings of a network to those of `wanted`. Its VNI, label and reservations stay.

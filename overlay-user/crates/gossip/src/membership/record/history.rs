@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::stamp::Stamp;
+
 /// Maximum number of nodes that a history lists.
 const MAX_NODES: usize = 64;
 
@@ -23,7 +25,41 @@ impl History {
 
     pub(in crate::membership) fn add(&mut self, node: &str, count: u64) {
         self.edits.insert(node.to_owned(), count);
-        if self.edits.len() > MAX_NODES {
+        self.truncate(MAX_NODES);
+    }
+
+    /// Adds the edits that another history lists, and keeps those of at most `max` nodes.
+    pub(in crate::membership) fn add_listed(&mut self, other: &Self, max: usize) {
+        for (node, count) in &other.edits {
+            if self.lacks(node, *count) {
+                self.edits.insert(node.clone(), *count);
+            }
+        }
+        self.truncate(max);
+    }
+
+    /// Like `add_listed`, for everything that the other includes.
+    pub(in crate::membership) fn merge(&mut self, other: &Self, max: usize) {
+        self.since = self.since.max(other.since);
+        self.add_listed(other, max);
+    }
+
+    /// Whether this includes everything that the other does.
+    pub(in crate::membership) fn contains(&self, other: &Self) -> bool {
+        self.since >= other.since && other.missing_from(self).is_none()
+    }
+
+    pub(in crate::membership) fn includes(&self, stamp: &Stamp) -> bool {
+        !self.lacks(&stamp.node, stamp.count)
+    }
+
+    /// A history that lists one edit, and includes all earlier ones.
+    pub(in crate::membership) fn through(stamp: &Stamp) -> Self {
+        Self { since: stamp.count, edits: [(stamp.node.clone(), stamp.count)].into() }
+    }
+
+    fn truncate(&mut self, max: usize) {
+        while self.edits.len() > max {
             self.since = self.since.max(self.edits.values().copied().min().unwrap_or_default());
             self.edits.retain(|_, count| *count > self.since);
         }

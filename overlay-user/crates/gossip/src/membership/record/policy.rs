@@ -29,7 +29,9 @@ impl PolicyRecord {
     /// Another name for this policy, if the `winner` of its name was added without knowledge of it.
     pub(in crate::membership) fn displaced_to(&self, name: &str, winner: &Self) -> Option<String> {
         self.policy.as_ref().filter(|own| winner.policy.as_ref() != Some(own))?;
-        let node = self.history.as_ref()?.missing_from(winner.history.as_ref()?)?;
+        let (own, winners) = self.history.as_ref().zip(winner.history.as_ref())?;
+        // A winner without an addition of its own is a later edit of the same policy.
+        let node = winners.missing_from(own).and(own.missing_from(winners))?;
         let host: String = node.chars().take_while(|c| *c != '.').take(MAX_NAME_LENGTH / 2).collect();
         let start: String = name.chars().take(MAX_NAME_LENGTH - 1 - host.len()).collect();
         Some(format!("{start}-{host}"))

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The Lamport timestamp of a claim. The node name makes it unique across nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// One more than the highest count that the creator knew.
+    /// The time in milliseconds since 1970, but more than any count that the creator knew. Versions before 0.4.0 only count.
     pub count: u64,
     /// The name of the node that created the claim.
     pub node: String,

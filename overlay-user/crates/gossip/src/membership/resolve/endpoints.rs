@@ -96,6 +96,7 @@ fn claims_of<'k>(known: &'k Known, visible: &Visible<'_>, id: &EndpointId) -> Ve
         | Record::Block(_)
         | Record::Service(_)
         | Record::Hold(_)
+        | Record::Meta(_)
         | Record::Revocation(_)
         | Record::Route(_)
         | Record::Published(_)

@@ -60,7 +60,7 @@ pub(crate) fn displaced(known: &Known) -> impl Iterator<Item = (&str, String, &P
         replicas.iter().filter_map(move |(node, record)| {
             let name = record.displaced_to(name, winner)?;
             let is_pending = policies.latest(&name).is_none_or(|latest| record.supersedes(latest));
-            is_pending.then_some((&**node, name, record))
+            (is_pending && !policies.past.is_obsolete(&record.stamp)).then_some((&**node, name, record))
         })
     })
 }

@@ -4,11 +4,7 @@ use std::{cmp::Reverse, net::IpAddr};
 
 use overlay_model::cluster::{Cluster, EndpointId, RouteError, ServiceId};
 
-use crate::membership::{
-    known::RecordSet,
-    record::Key,
-    replicas::{Replicated, Table},
-};
+use crate::membership::{known::RecordSet, record::Key, replicas::Replicated, table::Table};
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

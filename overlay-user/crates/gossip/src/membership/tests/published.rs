@@ -42,7 +42,8 @@ fn port_is_published_on_all_nodes_until_any_unpublishes_it() {
     one.publish_port(port("8080"), &to("blue.web")).expect("free");
     let before = one.latest_published(&port("8080")).cloned();
     one.publish_port(port("8080"), &to("blue.web")).expect("it is so already");
-    assert_eq!(one.latest_published(&port("8080")).cloned(), before, "nothing is republished");
+    let (before, after) = before.zip(one.latest_published(&port("8080"))).expect("published");
+    assert!(after.to == before.to && after.stamp > before.stamp, "it wins over earlier edits elsewhere");
     sync(&mut one, &mut two);
     assert_eq!(two.view().cluster.published, [(port("8080"), to("blue.web"))].into());
     let taken = two.publish_port(port("8080"), &to("blue.other"));

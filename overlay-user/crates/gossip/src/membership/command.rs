@@ -1,0 +1,114 @@
+//! The shell commands that give an object the content of a lost edit. `None` as content means that it is deleted.
+
+use std::fmt::{Display, Write as _};
+
+use overlay_model::cluster::{NodePort, Service, ServiceId, policy::PolicyText};
+
+use super::record::{Definition, Forward};
+
+/// `None` if no flag differs.
+pub(super) fn network(
+    name: &str,
+    wanted: Option<&Definition>,
+    current: Option<&Definition>,
+) -> Option<String> {
+    let Some(wanted) = wanted else { return Some(format!("overlay network delete {name}")) };
+    let settings = |net: &Definition| {
+        [
+            flags("subnet", &net.subnets),
+            if net.gateways.is_empty() {
+                " --no-gateway".to_owned()
+            } else {
+                flags("gateway", &net.gateways)
+            },
+            flags("mtu", [net.mtu.unwrap_or(0)]),
+            flags("routing", net.named(name).map(|net| net.routing)),
+            format!(" --encrypted={}", net.encrypted),
+            format!(" --internal={}", net.internal),
+            format!(" --host={}", net.host),
+            format!(" --egress={}", net.egress),
+            format!(" --publish={}", net.forwarding),
+            format!(" --dns={}", net.dns),
+            format!(" --multicast={}", !net.no_multicast),
+        ]
+    };
+    let changed = |from: &Definition| -> String {
+        let both = settings(wanted).into_iter().zip(settings(from));
+        both.filter(|(wanted, before)| wanted != before).map(|(wanted, _)| wanted).collect()
+    };
+    let vni = wanted.vni;
+    let create = format!(
+        "overlay network create {name} --vni {vni}{}",
+        changed(&Definition { vni, ..Definition::default() })
+    );
+    match current {
+        None => Some(create),
+        Some(current) if current.vni != vni => Some(format!("overlay network delete {name} && {create}")),
+        Some(current) => {
+            let flags = changed(current);
+            (!flags.is_empty()).then(|| format!("overlay network update {name}{flags}"))
+        }
+    }
+}
+
+/// `None` if no flag differs.
+pub(super) fn service(id: &ServiceId, wanted: Option<&Service>, current: Option<&Service>) -> Option<String> {
+    let delete = format!("overlay service delete {id}");
+    let Some(wanted) = wanted else { return Some(delete) };
+    let add = |service: &Service| {
+        let settings = [
+            flags("ip", &service.vips),
+            flags("port", &service.ports),
+            flags("endpoint", &service.endpoints),
+            flags("label", &service.label),
+            flags("select", &service.selectors),
+        ];
+        format!("overlay service add {} --network {}{} --replace", id.name(), id.network(), settings.concat())
+    };
+    match current {
+        Some(current) if add(current) == add(wanted) => None,
+        Some(current) if current.vips.iter().any(|vip| !wanted.vips.contains(vip)) => {
+            Some(format!("{delete} && {}", add(wanted)))
+        }
+        Some(_) | None => Some(add(wanted)),
+    }
+}
+
+pub(super) fn port(at: NodePort, wanted: Option<&Forward>, is_published: bool) -> String {
+    let delete = is_published.then(|| format!("overlay publish delete {at}"));
+    let add = wanted
+        .map(|to| format!("overlay publish add {}:{}/{} {}", at.port, to.port, at.protocol, to.service));
+    delete.into_iter().chain(add).collect::<Vec<_>>().join(" && ")
+}
+
+pub(super) fn policy(name: &str, wanted: Option<&PolicyText>) -> String {
+    let Some(text) = wanted else { return format!("overlay policy delete {name}") };
+    let settings = [
+        flags("network", [&text.network]),
+        flags("for", [&text.subjects]),
+        flags("allow-from", &text.allow_from),
+        flags("allow-to", &text.allow_to),
+        flags("deny-from", &text.deny_from),
+        flags("deny-to", &text.deny_to),
+    ];
+    format!(
+        "overlay policy add {name}{}{} --replace",
+        settings.concat(),
+        if text.audit { " --audit" } else { "" }
+    )
+}
+
+/// Repeats a flag for each value, which is quoted for the shell.
+fn flags(name: &str, values: impl IntoIterator<Item = impl Display>) -> String {
+    values.into_iter().fold(String::new(), |mut text, value| {
+        let value = value.to_string().replace(char::is_control, " ");
+        let is_word =
+            !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=".contains(c));
+        let _infallible = if is_word {
+            write!(text, " --{name} {value}")
+        } else {
+            write!(text, " --{name} '{}'", value.replace('\'', r"'\''"))
+        };
+        text
+    })
+}

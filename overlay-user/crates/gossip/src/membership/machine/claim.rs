@@ -1,0 +1,63 @@
+//! Publishes the edits of replicated objects, each with its lineage.
+
+use std::collections::BTreeMap;
+
+use overlay_model::cluster::error::MembershipError;
+
+use super::Machine;
+use crate::membership::{
+    editable::Editable,
+    record::{History, Key, Lineage, Meta, MetaKey, Record, Stamp},
+};
+
+impl Machine {
+    /// Publishes a record under a new stamp.
+    pub(super) fn claim<R: Editable>(
+        &mut self,
+        id: &R::Id,
+        record: impl FnOnce(Stamp) -> R,
+    ) -> Result<(), MembershipError> {
+        let record = record(self.stamp()?);
+        self.publish_edit(id, &record);
+        Ok(())
+    }
+
+    /// Repeats an edit that changes nothing here. It must still win over an earlier one that this node has not seen.
+    pub(super) fn reaffirm<R: Editable>(&mut self, id: &R::Id) -> Result<(), MembershipError> {
+        let latest = R::table(self.known.index()).latest(id).cloned();
+        latest.map_or(Ok(()), |latest| self.claim(id, |stamp| latest.restamped(stamp)))
+    }
+
+    /// Publishes a record that has a new stamp.
+    pub(super) fn publish_edit<R: Editable>(&mut self, id: &R::Id, record: &R) {
+        let (table, stamp) = (R::table(self.known.index()), record.stamp().clone());
+        let previous = table.latest(id);
+        let inherited = previous.and_then(|previous| table.lineage(id, previous));
+        let mut knew = match (inherited, previous) {
+            (Some(lineage), _) => lineage.knew.clone(),
+            (None, Some(previous)) => History::through(previous.stamp()),
+            (None, None) => History::since(0),
+        };
+        knew.add(&stamp.node, stamp.count);
+        let (created, settings) = match (previous.filter(|previous| previous.value().is_some()), inherited) {
+            (Some(_), Some(lineage)) => (lineage.created.clone(), lineage.settings.clone()),
+            (Some(previous), None) => (previous.stamp().clone(), BTreeMap::new()),
+            (None, _) => (stamp.clone(), BTreeMap::new()),
+        };
+        let (key, lineage) = (R::key(id), Lineage { stamp, created, knew, settings, deleted_with: None });
+        self.publish(MetaKey::lineage(&key), Some(Record::Meta(Meta::Lineage(lineage))));
+        self.publish(key, Some(record.record()));
+    }
+
+    /// Changes the lineages among the pending changes, from the one with the index `first`.
+    pub(super) fn amend_lineages(&mut self, first: usize, amend: impl Fn(&mut Lineage)) {
+        for change in &mut self.changes[first..] {
+            if let (Key::Meta(_), Some(Record::Meta(Meta::Lineage(lineage)))) =
+                (&change.key, &mut change.record)
+            {
+                amend(lineage);
+                self.known.put(&self.name, self.generation, change.key.clone(), change.record.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The objects that the simulated operator edits. Each has a small number as its content, and 0 deletes or resets it.
+
+use overlay_model::cluster::{
+    Cluster, NodePort, Published, Route, Service, ServiceEdit, ServiceId, error::MembershipError,
+    policy::PolicyText,
+};
+
+use crate::{
+    Gossip, definition,
+    membership::{
+        machine::Machine,
+        record::{Definition, Key},
+        resolve,
+    },
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Object {
+    Policy,
+    Port,
+    Route,
+    /// A setting of a service.
+    Label,
+    /// A setting of a network.
+    Mtu,
+}
+
+pub(super) const ALL: [Object; 5] = [Object::Policy, Object::Port, Object::Route, Object::Label, Object::Mtu];
+
+fn service() -> ServiceId {
+    ServiceId::new("blue", "web").expect("names")
+}
+
+fn port() -> NodePort {
+    "8080/tcp".parse().expect("a port")
+}
+
+fn route() -> Route {
+    Route::new("blue", "green")
+}
+
+fn network(number: u8) -> Definition {
+    let subnet = format!("10.{number}.0.0/24").parse().expect("a prefix");
+    Definition { host: true, ..definition(vec![subnet], vec![[10, number, 0, 254].into()], None) }
+}
+
+pub(super) fn put_policy(
+    machine: &mut Machine,
+    name: &str,
+    network: &str,
+    port: u16,
+) -> Result<(), MembershipError> {
+    let allow_from = Some(format!("web {port}"));
+    let text = PolicyText {
+        network: network.to_owned(),
+        subjects: "db".to_owned(),
+        allow_from,
+        ..PolicyText::default()
+    };
+    machine.put_policy(name, text, None, true)
+}
+
+/// Creates the network `red`, which the policy `guard` protects.
+pub(super) fn create_red(machine: &mut Machine) -> Result<(), MembershipError> {
+    machine.create_network("red", None, network(3))?;
+    put_policy(machine, "guard", "red", 1)
+}
+
+/// Adds and deletes many policies.
+pub(super) fn churn(machine: &mut Machine, prefix: &str, count: usize) -> Result<(), MembershipError> {
+    (0..count).map(|number| format!("{prefix}-{number}")).try_for_each(|name| {
+        put_policy(machine, &name, "green", 1)?;
+        machine.delete_policy(&name)
+    })
+}
+
+/// Creates the networks, and gives every object the content 1.
+pub(super) async fn set_up(agent: &Gossip) {
+    let created = agent.change(|machine| {
+        machine.create_network("blue", None, network(1))?;
+        machine.create_network("green", None, network(2))?;
+        create_red(machine)?;
+        machine.create_service(
+            &service(),
+            Service { vips: vec![[10, 1, 0, 253].into()], ..Service::default() },
+        )?;
+        ALL.into_iter().try_for_each(|object| object.set(machine, 1))
+    });
+    created.await.expect("created");
+}
+
+impl Object {
+    pub(super) fn key(self) -> Key {
+        match self {
+            Self::Policy => Key::Policy("db".to_owned()),
+            Self::Port => Key::Published(port()),
+            Self::Route => Key::Route(route()),
+            Self::Label => Key::Service(service()),
+            Self::Mtu => Key::Network("blue".to_owned()),
+        }
+    }
+
+    pub(super) fn set(self, machine: &mut Machine, content: u16) -> Result<(), MembershipError> {
+        match (self, content) {
+            (Self::Policy, 0) => machine.delete_policy("db"),
+            (Self::Policy, _) => put_policy(machine, "db", "blue", content),
+            (Self::Port, 0) => machine.unpublish_port(port()),
+            (Self::Port, _) => {
+                if ![0, content].contains(&self.get(machine)) {
+                    machine.unpublish_port(port())?;
+                }
+                let to = Published {
+                    service: service(),
+                    port: content,
+                    managed: false,
+                    mesh_vni: None,
+                    foreign_subnets: Vec::new(),
+                };
+                machine.publish_port(port(), &to)
+            }
+            (Self::Route, 0) => machine.delete_route(&route()),
+            (Self::Route, _) => machine.put_route(&route()),
+            (Self::Label, _) => machine.update_service(
+                &service(),
+                &ServiceEdit { label: Some(format!("v{content}")), ..ServiceEdit::default() },
+            ),
+            (Self::Mtu, _) => {
+                let current = resolve::latest_network(machine.known(), "blue")
+                    .and_then(|record| record.network.clone());
+                machine.update_network(
+                    "blue",
+                    Definition { mtu: Some(1300 + content), ..current.unwrap_or_default() },
+                )
+            }
+        }
+    }
+
+    /// The content that is in effect.
+    pub(super) fn get(self, machine: &Machine) -> u16 {
+        let Cluster { policies, published, routes, services, networks, .. } = machine.view().cluster;
+        let number = |text: &str| text.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().ok();
+        let content = match self {
+            Self::Policy => policies
+                .get("db")
+                .and(machine.latest_policy("db"))
+                .and_then(|record| number(record.policy.as_ref()?.text.allow_from.as_ref()?)),
+            Self::Port => published.get(&port()).map(|to| to.port),
+            Self::Route => Some(routes.contains(&route()).into()),
+            Self::Label => services.get(&service()).and_then(|service| number(service.label.as_ref()?)),
+            Self::Mtu => networks.get("blue").and_then(|network| Some(network.mtu? - 1300)),
+        };
+        content.unwrap_or(0)
+    }
+}

@@ -1,0 +1,83 @@
+//! Edits on both sides of a partition.
+
+use std::process::Command;
+
+use anyhow::Result;
+use overlay_lab::{Host, run, wait_for};
+use overlay_tests::{
+    fleet::{Fleet, v4},
+    support::container,
+};
+
+use crate::site::{ROUTED, TIMEOUT, assert_refused, fleet, ok, set_link, wait_reaches};
+
+const POLICY: &str = "policy add db --network blue --for endpoint:db --replace --allow-from";
+
+/// The standard error of a command that must succeed.
+fn warnings(host: &Host, line: &str) -> Result<String> {
+    let output = host.overlay().args(line.split(' ')).output()?;
+    assert!(output.status.success(), "{line}: {output:?}");
+    Ok(String::from_utf8(output.stderr)?)
+}
+
+/// The commands with which `status` offers to restore lost edits.
+fn remedies(fleet: &Fleet, host: usize) -> Vec<String> {
+    let lost = fleet.status(host).notes.into_iter().filter(|note| note.code == "edit_lost");
+    lost.filter_map(|note| Some(note.fix.strip_prefix("to restore it: ")?.to_owned())).collect()
+}
+
+#[test]
+fn the_later_edit_wins_and_the_printed_command_restores_the_other() -> Result<()> {
+    let fleet = fleet("conflict", &format!("{ROUTED} --host"), &[(0, "web"), (1, "db")]);
+    let [earlier, later] = [0, 1].map(|host| &fleet.lab.hosts[host]);
+    ok(earlier, "service add api --network blue --ip 10.1.0.200 --label one");
+    assert!(!warnings(earlier, &format!("{POLICY} any"))?.contains("confirmed"), "control");
+    wait_for("both have the policy", TIMEOUT, || later.cli("policy show db").is_ok());
+
+    set_link(&fleet, 1, "down");
+    for rules in ["none", "any", "endpoint:web,10.9.0.0/16"] {
+        assert!(warnings(earlier, &format!("{POLICY} {rules}"))?.contains("not confirmed by node \"h2\""));
+    }
+    for (host, number) in [(earlier, 1), (later, 2)] {
+        ok(host, &format!("publish add 8080:8{number} api"));
+        ok(host, &format!("service update api --label v{number}"));
+        ok(host, &format!("network update blue --mtu 140{number}"));
+    }
+    ok(later, &format!("{POLICY} none"));
+    let settings = |host| {
+        let policy = ok(host, "policy list")[0]["allow_from"].take();
+        let label = ok(host, "service show api")["label"].take();
+        [
+            policy,
+            label,
+            ok(host, "publish list")[0]["target"].take(),
+            ok(host, "network show blue")["mtu"].take(),
+        ]
+    };
+    let [lost, won] = [earlier, later].map(settings);
+    assert!(lost.iter().zip(&won).all(|(lost, won)| lost != won), "{lost:?} {won:?}");
+
+    set_link(&fleet, 1, "up");
+    wait_for("the later edits win", TIMEOUT, || settings(earlier) == won && settings(later) == won);
+    wait_for("both report the others", TIMEOUT, || fleet.all().all(|host| remedies(&fleet, host).len() == 4));
+    assert!(!container(&fleet.lab, "web").netns.ping(v4(2).into()));
+    for command in remedies(&fleet, 1) {
+        assert!(later.cli("events")?.contains(&command), "{command}");
+        let script = format!("overlay() {{ \"$0\" \"$@\"; }}; {command}");
+        run(Command::new("sh").args(["-ec", &script]).arg(&later.overlay).envs(later.environment()))?;
+    }
+    wait_for("they are restored", TIMEOUT, || settings(earlier) == lost && remedies(&fleet, 0).is_empty());
+    wait_reaches(&fleet, "web", "db");
+    Ok(())
+}
+
+#[test]
+fn a_node_that_has_never_reached_its_cluster_refuses_edits() -> Result<()> {
+    let mut fleet = Fleet::unstarted("unsynced", 2);
+    let hosts = &mut fleet.lab.hosts;
+    hosts[1].join = Some(hosts[0].cli("cluster init")?.trim().to_owned());
+    hosts[1].start_agent()?;
+    assert_refused(&hosts[1], "network create blue --subnet 10.1.0.0/24", "never reached its cluster");
+    hosts[0].start_agent()?;
+    hosts[1].cli("network create blue --subnet 10.1.0.0/24").map(drop)
+}
