@@ -85,7 +85,7 @@ pub enum JoinError {
 pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Gossiper, JoinError> {
     let state = |error| JoinError::State { dir: options.state_dir.display().to_string(), error };
     let mut store = Store::open(&options.state_dir).map_err(state)?;
-    let peers = store.peers().map_err(state)?;
+    let mut peers = store.peers().map_err(state)?;
     if store.generation() == 0 && peers.is_empty() && !is_seed(options) {
         bootstrap::expect_cluster(&options.state_dir).map_err(|error| state(io::Error::other(error)))?;
     }
@@ -96,10 +96,15 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
     let mut generation =
         if is_old { store.generation() } else { (store.generation() + 1).max(unix_seconds()) };
     let mut former = store.former(&options.node);
+    let is_copy = other_host(options, &**host, &store.saved().into_iter().collect()).is_some();
+    peers.extend(former.take_if(|_| is_copy).and_then(|_| store.disown()));
     loop {
         let mut machine = machine(options, &store, &peers, generation, former.clone());
         machine.start(host.id(), host.time());
         machine.find_containers(|id| host.has_device(id));
+        if is_copy {
+            store.save_peers(machine.known(), &machine.liveness, &options.node).map_err(state)?;
+        }
         // Save the generation before anything is published under it.
         let kept = store.saved();
         store.save(generation, kept.iter().map(|(key, record)| (key, record))).map_err(state)?;
@@ -117,15 +122,10 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
             engine.store.save(generation, kept.iter().map(|(key, record)| (key, record))).map_err(state)?;
             return Err(refused);
         }
-        if let Some(RemovedNode { node, .. }) = &former
-            && (engine.is_name_in_use(node)
-                || other_host(options, &**host, node, &kept.into_iter().collect()).await.is_some())
-        {
-            tracing::warn!(node, "this host is a clone of a running node; discarding that node's endpoints");
+        if former.take_if(|former| engine.is_name_in_use(&former.node)).is_some() {
             engine.shutdown().await;
             store = Store::open(&options.state_dir).map_err(state)?;
-            store.disown();
-            former = None;
+            peers.extend(store.disown());
             continue;
         }
         match engine.other_generations().await.into_keys().next_back() {
@@ -161,8 +161,10 @@ async fn may_join(options: &Options, engine: &Gossiper) -> Result<(), JoinError>
         engine.other_generations().await.into_iter().rfind(|(_, records)| !records.is_empty())
         && taken.is_none()
         && !engine.machine.known().is_gone(&options.node, generation)
+        && let Some(other) = other_host(options, &*engine.host, &records)
+        && other.replies(&*engine.host).await
     {
-        taken = other_host(options, &*engine.host, &options.node, &records).await;
+        taken = other.vteps.first().map(|vtep| SocketAddr::new(vtep.ip(), options.address.port()));
     }
     if let Some(address) = taken {
         return Err(JoinError::NameTaken { name: options.node.clone(), address });
@@ -191,22 +193,15 @@ fn is_seed(options: &Options) -> bool {
         || options.seeds.iter().any(|seed| *seed == options.address || options.vteps.contains(&seed.ip()))
 }
 
-/// The address at which the host that has published some records replies, unless it is this host.
-async fn other_host(
-    options: &Options,
-    host: &dyn Host,
-    name: &str,
-    records: &BTreeMap<Key, Record>,
-) -> Option<SocketAddr> {
+/// The host that has published some records, if it has another ID and another address than this one.
+fn other_host(options: &Options, host: &dyn Host, records: &BTreeMap<Key, Record>) -> Option<Silent> {
     let (Record::Node(node), Record::Meta(Meta::Member(member))) =
         (records.get(&Key::Node)?, records.get(&Key::Meta(MetaKey::Member))?)
     else {
         return None;
     };
-    let other = Silent::new(name, node, Some(*member), options.vteps.clone());
-    let is_other = other.id != host.id() && node.vteps != options.vteps && node.mode != Mode::Leaving;
-    let address = SocketAddr::new(*node.vteps.first()?, options.address.port());
-    (is_other && other.replies(host).await).then_some(address)
+    let other = Silent::new(&options.node, node, Some(*member), options.vteps.clone());
+    (other.id != host.id() && node.vteps != options.vteps && node.mode != Mode::Leaving).then_some(other)
 }
 
 /// Builds the state machine for a generation from the saved state. `former` is the node's previous name.

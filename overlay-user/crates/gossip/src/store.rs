@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::membership::{
     known::{Known, RecordSet, reset_seq},
-    liveness::{Liveness, Silence},
+    liveness::{Liveness, Silence, VOUCH},
     machine::{Change, Edits},
     record::{Key, NodeRecord, Record, RemovedNode},
 };
@@ -150,9 +150,15 @@ impl Store {
         self.is_refused = is_refused;
     }
 
-    /// Discards the saved records, which belong to another host.
-    pub(super) fn disown(&mut self) {
-        (self.name, self.saved) = (None, Vec::new());
+    /// Turns the saved records, which another host has published, into those of a dead peer. Any that the cluster has of
+    /// that peer replace them.
+    pub(super) fn disown(&mut self) -> Option<SavedPeer> {
+        let (name, records) = (self.name.take()?, reset_seq(self.saved.drain(..).collect()));
+        tracing::warn!(
+            node = name,
+            "the state directory is a copy of another node's, which keeps its endpoints"
+        );
+        Some(SavedPeer { name, generation: 0, records, silence: Silence { agent: VOUCH, host: VOUCH } })
     }
 
     /// The last generation; 0 if the node never ran.
