@@ -34,7 +34,7 @@ pub(super) struct Health {
     history: History,
     /// Set through the API, for example for a Docker network that the agent refused.
     notes: Vec<types::Problem>,
-    /// At most one for each code, except for lost edits.
+    /// At most one for each code.
     problems: Vec<Problem>,
     lost_edits: Vec<Problem>,
     connection_limits: ConnectionLimits,
@@ -107,7 +107,7 @@ impl Health {
         self.update(ProblemCode::TableFull, problem);
     }
 
-    /// Adds the new ones among the lost edits to the history, and reports the latest.
+    /// Adds the new ones among the lost edits to the history.
     pub(super) fn set_lost_edits(&mut self, edits: Vec<Problem>) {
         for edit in edits.iter().filter(|edit| !self.lost_edits.contains(edit)) {
             tracing::warn!("{}; {}", edit.message, edit.fix);
@@ -119,13 +119,16 @@ impl Health {
                 format!("{}; {}", edit.message, edit.fix),
             );
         }
-        self.clear(ProblemCode::EditLost);
-        self.problems.extend(edits.iter().rev().take(MAX_LOST_EDITS).cloned());
-        if edits.len() > MAX_LOST_EDITS {
-            let message = format!("{} earlier edits have lost too", edits.len() - MAX_LOST_EDITS);
-            self.problems.push(Problem::new(ProblemCode::EditLost, message));
-        }
         self.lost_edits = edits;
+    }
+
+    /// The notes on the latest lost edits.
+    pub(super) fn lost_edits(&self) -> impl Iterator<Item = Problem> {
+        let earlier = self.lost_edits.len().saturating_sub(MAX_LOST_EDITS);
+        let rest = (earlier > 0).then(|| {
+            Problem::new(ProblemCode::EditLost, format!("earlier edits that have lost too: {earlier}"))
+        });
+        self.lost_edits[earlier..].iter().cloned().chain(rest)
     }
 
     /// Replaces the notes and logs the new ones.

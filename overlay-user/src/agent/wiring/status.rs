@@ -41,6 +41,7 @@ impl Agent {
         let own_notes = report::subnet_notes(state)
             .chain(state.direct_notes())
             .chain(state.policy_notes())
+            .chain(self.health.lost_edits())
             .chain(dns::notes(state, self.endpoints.bindings()))
             .chain(self.dns.redirects.failure.clone())
             .chain(self.label_ports.iter().cloned())

@@ -5,7 +5,8 @@ use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::quoted;
 
 pub(super) fn problem((key, lost): (Key, LostEdit)) -> Problem {
-    let object = key.to_string().replacen('/', " ", 1);
+    let object =
+        key.port().map_or_else(|| key.to_string().replacen('/', " ", 1), |at| format!("published port {at}"));
     let outcome = match &lost.cause {
         Cause::Later(node) => format!("has lost to a later one on node {}", quoted(node)),
         Cause::Unmerged(node) => {

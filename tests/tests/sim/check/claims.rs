@@ -26,6 +26,7 @@ fn record<'h>(host: &'h Host, id: &EndpointId) -> Option<&'h EndpointRecord> {
         | Record::Block(_)
         | Record::Service(_)
         | Record::Hold(_)
+        | Record::Meta(_)
         | Record::Revocation(_)
         | Record::Route(_)
         | Record::Published(_)
