@@ -101,6 +101,9 @@ pub(crate) trait Engine: Send + Sync {
         Vec::new()
     }
 
+    /// Tells the authors of policies that some of them do not fit on this node.
+    fn report_overflow(&self, _problem: Option<Problem>) {}
+
     /// A warning that leaves the node healthy.
     fn note(&self) -> Option<Problem> {
         None

@@ -89,6 +89,10 @@ impl Engine for KubernetesEngine {
         self.0.problems()
     }
 
+    fn report_overflow(&self, problem: Option<Problem>) {
+        self.0.report_overflow(problem);
+    }
+
     fn note(&self) -> Option<Problem> {
         self.0.note()
     }

@@ -26,7 +26,7 @@ fn map_sizes_are_in_the_manual() {
             ("Endpoints attached on one node", map::MAX_PORTS),
             ("Route entries, in all networks", map::MAX_ROUTES),
             (
-                "Policy rules of one endpoint and direction: one per peer and port range",
+                "Policy rules of one endpoint and direction: one per peer and port range; allowed CIDRs in a row are one peer",
                 overlay_common::policy::MAX_LIST_RULES,
             ),
             (

@@ -204,6 +204,13 @@ impl Kubernetes {
         self.view().problems()
     }
 
+    /// Posts an Event while the rules of a local pod do not fit into a list.
+    pub fn report_overflow(&self, problem: Option<Problem>) {
+        if self.view().overflow != problem {
+            self.change(|view| view.overflow = problem);
+        }
+    }
+
     /// A warning about the enforcement of network policies.
     pub fn note(&self) -> Option<Problem> {
         self.view().note()

@@ -43,6 +43,8 @@ pub(super) struct View {
     /// The kinds that RBAC has denied since they were last listed.
     pub(super) forbidden: BTreeSet<Kind>,
     enforced: Enforced,
+    /// The problem of a local pod that has too many rules.
+    pub(super) overflow: Option<Problem>,
     /// Why this node's announcement cannot be written.
     pub(super) announce_error: Option<String>,
     /// The routes that another network plugin may have left in this node's pod CIDR.
@@ -71,6 +73,7 @@ impl View {
             forbidden: BTreeSet::new(),
             enforced: Enforced::default(),
             announce_error: None,
+            overflow: None,
             foreign_routes: Vec::new(),
             left_out: Vec::new(),
             reported_own: None,

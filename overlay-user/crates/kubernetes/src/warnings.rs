@@ -1,4 +1,5 @@
-//! Posts warning events: on each `NetworkPolicy` that is invalid or not enforced, and on this Node while pods are stranded.
+//! Posts warning events: on each `NetworkPolicy` that is invalid or not enforced, and on this Node while pods are stranded
+//! or have too many rules.
 
 use std::{
     collections::BTreeSet,
@@ -10,6 +11,7 @@ use kube::{
     Api,
     api::{ApiResource, DynamicObject, PostParams},
 };
+use overlay_model::problem::Problem;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -83,15 +85,18 @@ pub(super) fn warnings(view: &View) -> Vec<Warning> {
         });
         Some(Warning { id, namespace: key.namespace.clone(), object, reason, message })
     });
-    let stranded = view.stranded_pods().map(|problem| Warning {
-        id: view.name.clone(),
+    let on_node = |id, reason, problem: Problem| Warning {
+        id,
         namespace: "default".to_owned(),
         // The kubelet also uses the name as the UID, so `kubectl describe node` looks for that.
         object: json!({ "apiVersion": "v1", "kind": "Node", "name": view.name, "uid": view.name }),
-        reason: "PodCIDRChanged",
+        reason,
         message: format!("{}; {}", problem.message, problem.fix),
-    });
-    stranded.into_iter().chain(policies).collect()
+    };
+    let stranded = view.stranded_pods().map(|problem| on_node(view.name.clone(), "PodCIDRChanged", problem));
+    let overflow =
+        view.overflow.clone().map(|problem| on_node(format!("{}.rules", view.name), "TooManyRules", problem));
+    stranded.into_iter().chain(overflow).chain(policies).collect()
 }
 
 async fn post(server: &Server, warning: &Warning, period: u64) -> kube::Result<()> {

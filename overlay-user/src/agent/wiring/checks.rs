@@ -47,6 +47,9 @@ impl Part for Checks {
 impl Agent {
     /// Records the results of the engine's health checks.
     pub(in crate::agent) async fn check_engine(&mut self) {
+        if self.engine.capabilities().pod_network.is_some() {
+            self.engine.report_overflow(self.state.too_many_rules());
+        }
         let Some(membership) = self.engine.membership() else { return };
         self.health.set_lost_edits(membership.lost_edits().await);
         for (code, problem) in membership.check_health().await {

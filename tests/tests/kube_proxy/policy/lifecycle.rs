@@ -1,12 +1,14 @@
 //! Turning enforcement on, starting pods, and failures of the agent and of the API server.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
 
 use anyhow::Context as _;
+use ipnet::IpNet;
+use overlay_common::policy::MAX_LIST_RULES;
 use overlay_lab::Receive as _;
 
 use super::*;
@@ -194,4 +196,47 @@ fn first_packet_of_a_pod_meets_its_policy() -> Result<()> {
     }
     assert!(denied.receive_from(&mut [0]).is_err(), "a forbidden datagram has arrived");
     Ok(())
+}
+
+#[test]
+fn many_blocks_fit_and_too_many_rules_isolate_only_their_pods() -> Result<()> {
+    let mut cluster = start("npmany", 1)?;
+    let _backends = run_pods(&mut cluster)?;
+    let restrict = |peers: Vec<Value>, ports: u16| {
+        let port = |number: u16| json!({ "port": PORT + number / 2, "protocol": (["TCP", "UDP"][usize::from(number % 2)]) });
+        let ingress = json!([{ "from": peers, "ports": Vec::from_iter((0..ports).map(port)) }]);
+        cluster.api.apply(pods::policy(
+            NAMESPACE,
+            "web",
+            json!({ "podSelector": selector("web"), "ingress": ingress }),
+        ));
+    };
+    let others = (0..2098).map(|number| Ipv4Addr::from_bits(0xc612_0000 + number).into());
+    let block = |ip: IpAddr| json!({ "ipBlock": { "cidr": IpNet::from(ip).to_string() } });
+    restrict(others.chain(cluster.pod("client").ips.both()).map(block).collect(), 2);
+    converge("2100 blocks apply", &probes(&cluster, false))?;
+
+    // The default is a rule too.
+    let (limit, client) = (MAX_LIST_RULES as u16, cluster.pod("client"));
+    restrict(Vec::new(), limit - 1);
+    converge("a full list applies", &probes(&cluster, true))?;
+    restrict(Vec::new(), limit);
+    cluster.api.apply(admitting("client", "other"));
+    let (web, other) = (cluster.pod("web"), cluster.pod("other").ips);
+    let probes = [
+        (&client.netns, web.ips, PORT, DENIED),
+        (&client.netns, other, PORT, ALLOWED),
+        (&web.netns, other, PORT, DENIED),
+    ];
+    converge("only web is isolated", &probes)?;
+    reported(&cluster, 0, "too_many_rules", "shop/web")?;
+    until("an Event", CONVERGE_TIMEOUT, || {
+        cluster
+            .api
+            .list("Event")
+            .into_iter()
+            .find(|event| event["reason"] == "TooManyRules")
+            .map(drop)
+            .context("none")
+    })
 }

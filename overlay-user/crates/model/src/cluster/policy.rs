@@ -89,7 +89,7 @@ pub struct Rules {
 }
 
 /// Some traffic with a peer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rule {
     /// The other side of the connection.
     pub peer: Peer,
@@ -120,7 +120,7 @@ pub enum Peer {
 }
 
 /// The destination of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Ports {
     /// A range of ports.
     Range(Protocol, RangeInclusive<u16>),

@@ -119,8 +119,8 @@ problem_codes! {
 
     // Network policy.
     TooManyRules, "too_many_rules", Degraded,
-        "the policies of a local endpoint have more rules than fit into a list, so changes of policy are not applied on this node",
-        "merge peers under one label, or ports into ranges; until then endpoints keep their last rules, and new ones with a policy get no traffic";
+        "the policies of a local endpoint have more rules than fit into a list, so it is isolated in that direction, or its audited policies are ignored",
+        "merge peers under one label, or ports into ranges; other endpoints are not affected";
     PolicyRefused, "policy_refused", Degraded,
         "a stored policy or the policy labels of a Swarm service or a container cannot be applied as written",
         "correct the policy or the labels";

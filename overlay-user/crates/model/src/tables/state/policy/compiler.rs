@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use arcstr::ArcStr;
 use overlay_common::{
     header::protocol,
-    policy::{PeerKey, Rule},
+    policy::{MAX_LIST_RULES, PeerKey, Rule},
 };
 
 use super::sets::Set;
@@ -74,6 +74,8 @@ pub(super) struct Compiler<'c> {
     named_ports: &'c NamedPorts,
     pub(super) lists: BTreeMap<PolicyId, Vec<Rule>>,
     pub(super) sets: BTreeMap<PolicyId, Set<'c>>,
+    /// The lists that stand in for one over the limit, each with the length of that.
+    pub(super) substitutes: BTreeMap<PolicyId, usize>,
     /// The lists by what they were compiled from, since the replicas of a service share theirs.
     known: BTreeMap<(Vec<&'c str>, Direction, &'c [NamedPort]), PolicyId>,
 }
@@ -88,7 +90,14 @@ struct Subject<'c> {
 
 impl<'c> Compiler<'c> {
     pub(super) fn new(cluster: &'c Cluster, named_ports: &'c NamedPorts) -> Self {
-        Self { cluster, named_ports, lists: BTreeMap::new(), sets: BTreeMap::new(), known: BTreeMap::new() }
+        Self {
+            cluster,
+            named_ports,
+            lists: BTreeMap::new(),
+            sets: BTreeMap::new(),
+            substitutes: BTreeMap::new(),
+            known: BTreeMap::new(),
+        }
     }
 
     /// The policies that select an endpoint, with their names.
@@ -118,14 +127,31 @@ impl<'c> Compiler<'c> {
             if let Some(id) = self.known.get(&key) {
                 return Some(*id);
             }
-            let list = self.list(Subject { network: &endpoint.network, direction, named_ports }, &policies);
-            let id = PolicyId::of(&list);
-            self.lists.insert(id, list);
+            let id = self.add_list(Subject { network: &endpoint.network, direction, named_ports }, &policies);
             self.known.insert(key, id);
             Some(id)
         });
         let is_audited = ingress.or(egress).is_some() && selecting.iter().all(|(_, policy)| policy.audit);
         PortPolicy { ingress, egress, is_audited, is_recorded: false }
+    }
+
+    /// A list over the limit loses its audited policies. If it is still too long, it denies everything.
+    fn add_list(&mut self, subject: Subject<'c>, policies: &[(&'c str, &'c Policy)]) -> PolicyId {
+        let fits = |list: &[Rule]| list.len() <= MAX_LIST_RULES as usize;
+        let mut list = self.list(subject, policies);
+        let mut id = PolicyId::of(&list);
+        if !fits(&list) {
+            let (length, enforced) =
+                (list.len(), policies.iter().copied().filter(|(_, policy)| !policy.audit));
+            list = self.list(subject, &enforced.collect::<Vec<_>>());
+            if !fits(&list) {
+                list = vec![everything(Rule::DENY, list.last().map_or(0, |default| default.counter))];
+            }
+            id = PolicyId::of(&(&list, length));
+            self.substitutes.insert(id, length);
+        }
+        self.lists.insert(id, list);
+        id
     }
 
     /// The rules of the enforced policies. What they allow goes on to those of all policies, whose denials only count.
@@ -146,13 +172,15 @@ impl<'c> Compiler<'c> {
         for (name, policy) in policies {
             for rule in &policy.rules(direction).deny {
                 let counter = PolicyId::counter(name, direction, Some(&rule.text));
-                self.expand(subject, rule, everything(deny, counter.0), &mut rules);
+                self.expand(subject, std::slice::from_ref(rule), everything(deny, counter.0), &mut rules);
             }
         }
         let mut allows = Vec::new();
-        for rule in policies.iter().filter_map(|(_, policy)| policy.rules(direction).allow.as_ref()).flatten()
-        {
-            self.expand(subject, rule, everything(Rule::ALLOW, 0), &mut allows);
+        let is_block = |rule: &policy::Rule| matches!(rule.peer, Peer::Block { .. });
+        for all in policies.iter().filter_map(|(_, policy)| policy.rules(direction).allow.as_ref()) {
+            for run in all.chunk_by(|one, next| is_block(one) && is_block(next) && one.ports == next.ports) {
+                self.expand(subject, run, everything(Rule::ALLOW, 0), &mut allows);
+            }
         }
         // Their order is free, and the rules without a set are the cheapest.
         allows.sort_unstable_by_key(|rule| (rule.peers, rule.protocol, rule.ports));
@@ -167,9 +195,10 @@ impl<'c> Compiler<'c> {
         rules
     }
 
-    /// Adds a copy of `base` for each port range of a rule.
-    fn expand(&mut self, subject: Subject<'c>, rule: &'c policy::Rule, base: Rule, to: &mut Vec<Rule>) {
-        let set = Set { network: subject.network, peer: &rule.peer, port: None, is_wide: false };
+    /// Adds a copy of `base` for each port range of a rule, or of several that differ only in their address blocks.
+    fn expand(&mut self, subject: Subject<'c>, run: &'c [policy::Rule], base: Rule, to: &mut Vec<Rule>) {
+        let Some((rule, more)) = run.split_first() else { return };
+        let set = Set { network: subject.network, peer: &rule.peer, more, port: None, is_wide: false };
         let mut add = |this: &mut Self, set: Set<'c>, protocol, ports| {
             let is_any = rule.peer == Peer::Any && set.port.is_none();
             to.push(Rule {

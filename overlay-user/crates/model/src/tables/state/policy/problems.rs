@@ -14,13 +14,12 @@ use crate::{
 
 impl State {
     /// Reports the first local endpoint whose rules do not fit into a list.
-    pub(in crate::tables::state) fn too_many_rules(&self) -> Option<Problem> {
+    pub fn too_many_rules(&self) -> Option<Problem> {
         let cluster = self.cluster().filter(|_| self.has_policies())?;
         let (compiler, ports) = self.compile(cluster);
         self.bindings().find_map(|(id, ifindex)| {
             let policy = ports.get(&ifindex)?;
-            let lists = [policy.ingress, policy.egress].into_iter().filter_map(|id| compiler.lists.get(&id?));
-            let count = lists.map(Vec::len).max().filter(|count| *count > MAX_LIST_RULES as usize)?;
+            let count = [policy.ingress, policy.egress].into_iter().find_map(|id| compiler.substitutes.get(&id?))?;
             let names = list(compiler.selecting(cluster.endpoints.get(id)?).into_iter().map(|(name, _)| quoted(name)));
             let message =
                 format!("the policies {names} give endpoint {id} {count} rules in one direction, and the limit is {MAX_LIST_RULES}");

@@ -12,7 +12,7 @@ use super::super::published::node_addresses;
 use super::{Scope, State};
 use crate::cluster::{
     Cluster, Endpoint, PodCidrs, Protocol,
-    policy::{Peer, Pod, Selector},
+    policy::{Peer, Pod, Rule, Selector},
 };
 
 /// What a set stands for. Its members may change while this stays the same.
@@ -21,6 +21,8 @@ pub(super) struct Set<'c> {
     /// The network from which the members are seen.
     pub(super) network: &'c str,
     pub(super) peer: &'c Peer,
+    /// If the peer is an address block: further rules whose blocks belong to the set.
+    pub(super) more: &'c [Rule],
     /// If set, only the pods that have this named port are members.
     pub(super) port: Option<(&'c ArcStr, Protocol, u16)>,
     /// Whether it also has former backends, renamed endpoints and the other addresses of nodes, as restrictions need.
@@ -101,10 +103,11 @@ impl Set<'_> {
                 let others = cluster.nodes.values().filter(|_| self.is_wide).flat_map(node_addresses);
                 vteps.chain(others).for_each(|ip| add(ip.into(), true));
             }
-            Peer::Block { cidr, except } => {
-                add(cidr.trunc(), true);
-                for prefix in except {
-                    add(prefix.trunc(), false);
+            Peer::Block { .. } => {
+                self.blocks().for_each(|(cidr, _)| add(cidr.trunc(), true));
+                // Another block may include what one excepts.
+                for prefix in self.blocks().flat_map(|(_, except)| except) {
+                    add(prefix.trunc(), self.has_prefix(prefix));
                 }
             }
             Peer::Outside => {
@@ -125,6 +128,20 @@ impl Set<'_> {
         }
     }
 
+    /// The address blocks, each with its exceptions.
+    fn blocks(&self) -> impl Iterator<Item = (&IpNet, &[IpNet])> {
+        let peers = std::iter::once(self.peer).chain(self.more.iter().map(|rule| &rule.peer));
+        peers.filter_map(|peer| {
+            if let Peer::Block { cidr, except } = peer { Some((cidr, &except[..])) } else { None }
+        })
+    }
+
+    /// Whether a block has a prefix, apart from any longer exceptions.
+    fn has_prefix(&self, prefix: &IpNet) -> bool {
+        self.blocks()
+            .any(|(cidr, except)| cidr.contains(prefix) && !except.iter().any(|other| other.contains(prefix)))
+    }
+
     fn has_pod(&self, ip: IpAddr, pod: &Pod) -> bool {
         let has_port = |(name, protocol, number): (&ArcStr, Protocol, u16)| {
             pod.ports.iter().any(|port| (&port.0, port.1, port.2) == (name, protocol, number))
@@ -133,9 +150,7 @@ impl Set<'_> {
             && match self.peer {
                 Peer::Any => true,
                 Peer::Endpoints(Selector::Pods(selector)) => selector.selects(pod),
-                Peer::Block { cidr, except } => {
-                    cidr.contains(&ip) && !except.iter().any(|prefix| prefix.contains(&ip))
-                }
+                Peer::Block { .. } => self.has_prefix(&ip.into()),
                 Peer::Endpoints(_) | Peer::Nodes | Peer::Outside => false,
             }
     }
