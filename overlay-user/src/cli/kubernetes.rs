@@ -25,7 +25,7 @@ use overlay_api::{
     client::Client,
     types::{Flow, NodeInfo},
 };
-use overlay_kubernetes::cause;
+use overlay_kubernetes::{cause, choose_proxy};
 
 pub(super) use self::{node_pod::NodePod, pods::Pods, relay::serve as serve_relay};
 use super::args::Remote;
@@ -59,6 +59,7 @@ impl Cluster {
         let unusable =
             |reason: String| anyhow!("cannot use your kubeconfig: {reason}; check that kubectl works");
         let mut config = Config::from_kubeconfig(&options).await.map_err(|error| unusable(cause(&error)))?;
+        choose_proxy(&mut config);
         // A capture may be silent for any time.
         (config.connect_timeout, config.read_timeout) = (Some(CONNECT_TIMEOUT), None);
         let namespace = config.default_namespace.clone();

@@ -31,7 +31,7 @@ use crate::{Family, Host, Lab, Netns, Options, add_address, direct, until};
 
 pub use self::{
     addresses::Addresses,
-    api::ApiServer,
+    api::{ApiServer, WatchFault},
     backend::Backend,
     client::{Outcome, Protocol},
     objects::{Endpoint, Readiness, Service},

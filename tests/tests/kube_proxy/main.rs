@@ -1,5 +1,6 @@
 //! Kubernetes on a mock API server: NetworkPolicies, and Services alone, beside the real kube-proxy and compared with it.
 
+mod api_server;
 mod differential;
 mod direct;
 mod fixed_source_port;

@@ -1,9 +1,11 @@
 //! Locates the API server and its credentials.
 
 use std::{
+    env,
     error::Error,
     hash::{BuildHasher as _, RandomState},
     iter,
+    net::IpAddr,
     path::Path,
     time::Duration,
 };
@@ -21,8 +23,8 @@ use overlay_model::{
 use overlay_util::text_file;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A watch receives a bookmark every minute, so a connection that is idle for longer is dead.
-const READ_TIMEOUT: Duration = Duration::from_secs(100);
+/// The server ends any request but a watch after a minute.
+const READ_TIMEOUT: Duration = Duration::from_secs(65);
 /// The initial and maximum backoff after a failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(16);
@@ -44,12 +46,29 @@ pub(super) async fn connect(paths: &Paths, section: &KubernetesSection) -> anyho
     };
     config.cluster_url = section.server.clone().unwrap_or(config.cluster_url);
     (config.connect_timeout, config.read_timeout) = (Some(CONNECT_TIMEOUT), Some(READ_TIMEOUT));
+    choose_proxy(&mut config);
     // Failures are reported and retried by `Backoff` instead.
     config.default_retry = false;
     let url = config.cluster_url.clone();
     let client = Client::try_from(config)
         .map_err(|error| anyhow!("cannot use the credentials for {url}: {}; correct them", cause(&error)))?;
     Ok(Server { client, url })
+}
+
+/// Applies the rules of Go's `ProxyFromEnvironment` that kube lacks: `HTTPS_PROXY` needs no scheme, and is not for loopback
+/// addresses or plain HTTP.
+pub fn choose_proxy(config: &mut kube::Config) {
+    let is_chosen = |text: &String| text.parse().is_ok_and(|url| config.proxy_url == Some(url));
+    let Some(text) = ["HTTPS_PROXY", "https_proxy"].into_iter().flat_map(env::var).find(is_chosen) else {
+        return;
+    };
+    let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    if is_loopback || config.cluster_url.scheme_str() == Some("http") {
+        config.proxy_url = None;
+    } else if !text.contains("://") {
+        config.proxy_url = format!("http://{text}").parse().ok();
+    }
 }
 
 async fn from_file(path: &Path) -> Result<kube::Config, kube::config::KubeconfigError> {

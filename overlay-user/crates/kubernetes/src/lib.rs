@@ -42,7 +42,12 @@ use overlay_util::{
 };
 use tokio::{sync::watch::Sender, time::timeout};
 
-pub use self::{announce::leave, client::cause, node::Announcement, pods::PodError};
+pub use self::{
+    announce::leave,
+    client::{cause, choose_proxy},
+    node::Announcement,
+    pods::PodError,
+};
 use self::{
     pods::{Pods, SavedPods},
     view::View,

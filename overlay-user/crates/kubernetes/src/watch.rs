@@ -1,18 +1,18 @@
 //! Lists and watches each kind of object, and keeps the view in sync.
 //!
-//! kube's watcher pages through the list, resumes from the last `resourceVersion` or bookmark, and relists after 410
-//! Gone. A new list takes effect only once it is complete, so an API server outage deletes nothing.
+//! This follows client-go's reflector. A watch resumes from the last `resourceVersion` or bookmark after a lost connection or
+//! a 429, and any other error causes a new list. That takes effect only once it is complete, so an outage deletes nothing.
 
-use std::{collections::BTreeMap, fmt::Debug, mem, pin::pin};
+use std::{collections::BTreeMap, fmt::Debug, io, pin::pin, time::Duration};
 
 use futures_util::StreamExt as _;
 use kube::{
     Api, Resource,
-    api::{ApiResource, GroupVersionKind, ListParams},
-    runtime::watcher::{self, Event, watcher},
+    api::{ApiResource, GroupVersionKind, ListParams, WatchEvent, WatchParams},
 };
 use overlay_util::tasks::Tasks;
 use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout};
 
 use super::{
     Kubernetes,
@@ -23,6 +23,15 @@ use super::{
     service::ServiceObject,
     slice::SliceObject,
 };
+
+/// The server ends each watch after this time. HTTP/1.1 has no ping, so only that reveals a connection that has died.
+const WATCH_SECONDS: u32 = 25;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 2);
+/// How long the start of a watch, or a new list, may take before the view counts as outdated.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A watch that ends sooner is repeated only after a backoff.
+const MIN_WATCH: Duration = Duration::from_secs(1);
+const PAGE_SIZE: u32 = 500;
 
 /// An object type with only the fields used here. Full objects would take several times as long to decode.
 pub(super) trait Watched:
@@ -88,98 +97,125 @@ struct Watch {
     engine: Kubernetes,
     server: Server,
     backoff: Backoff,
-    /// The objects of a list in progress.
-    listed: BTreeMap<Key, Facts>,
 }
 
 impl Watch {
     fn new(engine: &Kubernetes, server: &Server) -> Self {
-        Self {
-            engine: engine.clone(),
-            server: server.clone(),
-            backoff: Backoff::new(),
-            listed: BTreeMap::new(),
-        }
+        Self { engine: engine.clone(), server: server.clone(), backoff: Backoff::new() }
     }
 
     async fn run<W: Watched>(mut self) {
         loop {
-            let version = self.probe_version::<W>().await;
-            let config = watcher::Config::default().labels(W::LABELS);
-            let mut events = pin!(watcher(W::api(&self.server, version), config));
-            while let Some(event) = events.next().await {
-                match event {
-                    Ok(event) => self.apply(event),
-                    // The connection closed, or our `resourceVersion` expired. Neither is an error by itself.
-                    Err(error @ (watcher::Error::WatchFailed(_) | watcher::Error::WatchError(_)))
-                        if !is_refusal(&error) =>
-                    {
-                        tracing::debug!(%error, "a watch ended");
-                        self.backoff.wait().await;
-                    }
+            // An upgraded server may serve another API version.
+            for (index, version) in W::VERSIONS.iter().enumerate() {
+                let api = W::api(&self.server, version);
+                match self.replace(&api).await {
+                    Ok(revision) => self.follow(&api, revision).await,
+                    Err(error) if has_status(&error, 404) && index + 1 < W::VERSIONS.len() => continue,
                     Err(error) => {
-                        self.fail(W::KIND, self.server.failure(&format!("watch {}", W::KIND), &error)).await;
-                        // An upgraded server may no longer serve this API version.
-                        if self.probe_version::<W>().await != version {
-                            break;
-                        }
+                        self.engine.view().forbidden.extend(has_status(&error, 403).then_some(W::KIND));
+                        self.fail("list", W::KIND, &error);
                     }
                 }
+                break;
             }
+            self.backoff.wait().await;
         }
     }
 
-    fn apply<W: Watched>(&mut self, event: Event<W>) {
-        let (key, facts) = match event {
-            Event::Init => return self.listed.clear(),
-            Event::InitApply(object) => return drop(self.listed.insert(object.key(), object.facts())),
-            Event::InitDone => {
-                return self.engine.change(|view| view.objects.replace(W::KIND, mem::take(&mut self.listed)));
+    /// Replaces the view's objects with a list, and returns its `resourceVersion`.
+    async fn replace<W: Watched>(&self, api: &Api<W>) -> kube::Result<String> {
+        let mut listing = pin!(list(api));
+        let (objects, revision) = if let Ok(listed) = timeout(RESPONSE_TIMEOUT, &mut listing).await {
+            listed?
+        } else {
+            if self.engine.view().objects.is_listed(W::KIND) {
+                self.fail("list", W::KIND, &timed_out());
             }
-            Event::Apply(object) => (object.key(), Some(object.facts())),
-            Event::Delete(object) => (object.key(), None),
+            listing.await?
         };
-        self.backoff = Backoff::new();
-        // Most updates change only fields that are not read here, such as a node's heartbeat.
-        if self.engine.view().objects.set(W::KIND, &key, facts) {
-            self.engine.wake();
-        }
+        self.engine.change(|view| view.objects.replace(W::KIND, objects));
+        Ok(revision)
     }
 
-    /// Waits until the server can list a kind, and returns the API version. This also detects recovery, because a
-    /// resumed watch emits no event.
-    async fn probe_version<W: Watched>(&mut self) -> &'static str {
+    /// Repeats the watch until a new list is needed.
+    async fn follow<W: Watched>(&mut self, api: &Api<W>, mut revision: String) {
         loop {
-            let mut failure = String::new();
-            for version in W::VERSIONS {
-                let Err(error) = W::api(&self.server, version).list(&ListParams::default().limit(1)).await
-                else {
-                    self.engine.change(|view| view.clear_failure(W::KIND));
-                    return version;
-                };
-                failure = self.server.failure(&format!("list {}", W::KIND), &error);
-                if has_status(&error, 403) {
-                    self.engine.view().forbidden.insert(W::KIND);
-                }
-                if !has_status(&error, 404) {
-                    break;
+            let began = Instant::now();
+            let ended = self.watch(api, &mut revision).await;
+            let was_short = began.elapsed() < MIN_WATCH;
+            match ended {
+                Ok(()) if !was_short => self.backoff = Backoff::new(),
+                Ok(()) => self.backoff.wait().await,
+                // The `resourceVersion` has expired, which is no failure.
+                Err(error) if has_status(&error, 410) => return,
+                Err(error) => {
+                    self.fail("watch", W::KIND, &error);
+                    if matches!(error, kube::Error::Api(_) | kube::Error::SerdeError(_))
+                        && !has_status(&error, 429)
+                    {
+                        return;
+                    }
+                    self.backoff.wait().await;
                 }
             }
-            self.fail(W::KIND, failure).await;
         }
     }
 
-    async fn fail(&mut self, kind: Kind, failure: String) {
+    /// Applies the events of one watch, until its connection ends.
+    async fn watch<W: Watched>(&mut self, api: &Api<W>, revision: &mut String) -> kube::Result<()> {
+        let params = WatchParams::default().labels(W::LABELS).timeout(WATCH_SECONDS);
+        let started = timeout(RESPONSE_TIMEOUT, api.watch(&params, revision)).await;
+        let mut events = pin!(started.map_err(|_| timed_out())??);
+        if self.engine.view().failures.contains_key(&W::KIND) {
+            self.engine.change(|view| view.clear_failure(W::KIND));
+        }
+        while let Ok(Some(event)) = timeout(IDLE_TIMEOUT, events.next()).await {
+            let (object, exists) = match event {
+                Ok(WatchEvent::Added(object) | WatchEvent::Modified(object)) => (object, true),
+                Ok(WatchEvent::Deleted(object)) => (object, false),
+                Ok(WatchEvent::Bookmark(bookmark)) => {
+                    *revision = bookmark.metadata.resource_version;
+                    continue;
+                }
+                Ok(WatchEvent::Error(status)) => return Err(kube::Error::Api(status)),
+                Err(error @ (kube::Error::Api(_) | kube::Error::SerdeError(_))) => return Err(error),
+                Err(_connection_is_lost) => break,
+            };
+            if let Some(latest) = &object.meta().resource_version {
+                revision.clone_from(latest);
+            }
+            self.backoff = Backoff::new();
+            let (key, facts) = (object.key(), exists.then(|| object.facts()));
+            // Most updates change only fields that are not read here, such as a node's heartbeat.
+            if self.engine.view().objects.set(W::KIND, &key, facts) {
+                self.engine.wake();
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the view as outdated until a watch has started again.
+    fn fail(&self, verb: &str, kind: Kind, error: &kube::Error) {
+        let failure = self.server.failure(&format!("{verb} {kind}"), error);
         self.engine.change(|view| view.failures.insert(kind, failure));
-        self.backoff.wait().await;
     }
 }
 
-/// Whether the server rejected the watch or sent an undecodable object.
-fn is_refusal(error: &watcher::Error) -> bool {
-    if let watcher::Error::WatchError(status) | watcher::Error::WatchFailed(kube::Error::Api(status)) = error
-    {
-        return status.code != 410;
+/// All objects of a kind, and their `resourceVersion`.
+async fn list<W: Watched>(api: &Api<W>) -> kube::Result<(BTreeMap<Key, Facts>, String)> {
+    let (mut params, mut objects) =
+        (ListParams::default().labels(W::LABELS).limit(PAGE_SIZE), BTreeMap::new());
+    loop {
+        let page = api.list(&params).await?;
+        objects.extend(page.items.into_iter().map(|object| (object.key(), object.facts())));
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok((objects, page.metadata.resource_version.unwrap_or_default()));
+        }
     }
-    matches!(error, watcher::Error::WatchFailed(kube::Error::SerdeError(_)))
+}
+
+fn timed_out() -> kube::Error {
+    kube::Error::ReadEvents(io::ErrorKind::TimedOut.into())
 }

@@ -33,6 +33,21 @@ const KINDS: [(&str, &str, &str); 8] = [
     ("ServiceCIDR", "servicecidrs", "networking.k8s.io/v1"),
 ];
 
+/// What happens to a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchFault {
+    /// Its connection stays open, but carries nothing more.
+    Hang,
+    /// Its connection closes.
+    Close,
+    /// It ends, and cannot resume: the server responds with this status.
+    Status(u16),
+    /// The same, but the status comes as an event.
+    Event(u16),
+    /// The same, with an event that cannot be decoded.
+    Garbage,
+}
+
 /// The server. It stops when it is dropped.
 #[derive(Debug)]
 pub struct ApiServer {
@@ -83,6 +98,11 @@ impl ApiServer {
     /// Ends the watches of a kind, and fails its requests with an HTTP status. `None` serves it again.
     pub fn fail(&self, kind: &str, code: Option<u16>) {
         self.store.fail(kind, code);
+    }
+
+    /// Disturbs all open watches.
+    pub fn disturb(&self, fault: WatchFault) {
+        self.store.disturb(fault);
     }
 
     /// The number of requests for a kind so far.
@@ -142,9 +162,25 @@ fn page(store: &Store, kind: &str, version: &str, request: &Request) -> Value {
 
 /// Streams the changes after the requested revision. An object that leaves the selection is reported as deleted.
 fn watch(store: &Store, mut stream: &TcpStream, kind: &str, request: &Request) -> Result<()> {
+    let (mut revision, earlier) = (request.revision, store.fault());
+    let event = match earlier.filter(|(_, at)| revision < *at).map(|(fault, _)| fault) {
+        Some(WatchFault::Status(code)) => return respond(stream, Err(code)),
+        Some(WatchFault::Event(code)) => Some(
+            json!({ "type": "ERROR", "object": { "kind": "Status", "status": "Failure", "code": code } }),
+        ),
+        Some(WatchFault::Garbage) => Some(json!({ "type": "ADDED", "object": 7 })),
+        Some(WatchFault::Hang | WatchFault::Close) | None => None,
+    };
     stream.write_all(head("200 OK").as_bytes())?;
-    let mut revision = request.revision;
+    if let Some(event) = event {
+        return Ok(writeln!(stream, "{event}")?);
+    }
     while let Some(changes) = store.changes_after(kind, revision) {
+        match store.fault() {
+            fault if fault == earlier => {}
+            Some((WatchFault::Hang, _)) => return Ok(stream.peek(&mut [0]).map(drop)?),
+            _ => break,
+        }
         revision += changes.len();
         let mut lines = String::new();
         for change in changes.iter().filter(|change| change.object["kind"] == kind) {

@@ -6,7 +6,9 @@ use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
 };
 
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use super::WatchFault;
 
 #[derive(Debug, Default)]
 pub(super) struct Store {
@@ -21,6 +23,8 @@ struct State {
     /// The revision is the length of the log.
     log: Vec<Change>,
     is_closed: bool,
+    /// The last fault of the watches, and the first revision after it.
+    fault: Option<(WatchFault, usize)>,
     /// The HTTP status with which all requests for a kind fail.
     failures: BTreeMap<String, u16>,
     /// The number of requests for each kind.
@@ -80,6 +84,16 @@ impl Store {
             None => self.lock().failures.remove(kind),
         };
         self.changed.notify_all();
+    }
+
+    pub(super) fn disturb(&self, fault: WatchFault) {
+        let mut state = self.lock();
+        self.record(&mut state, json!({ "kind": "Fault" }), true);
+        state.fault = Some((fault, state.log.len()));
+    }
+
+    pub(super) fn fault(&self) -> Option<(WatchFault, usize)> {
+        self.lock().fault
     }
 
     /// Counts a request, and returns the status with which it fails.

@@ -1,0 +1,73 @@
+//! The connections to the API server: watches that fail, and proxies.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    net::TcpListener,
+    process::Stdio,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result};
+use overlay_lab::{
+    figure,
+    kubernetes::{Cluster, PodNetwork, Service, WatchFault, addresses},
+    until, wait_for,
+};
+use serde_json::json;
+
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+#[test]
+fn the_watches_recover_from_every_fault() -> Result<()> {
+    use WatchFault::{Close, Event, Garbage, Hang, Status};
+    let cluster = Cluster::start("kpwatch", 1)?;
+    let host = &cluster.lab.hosts[0];
+    // 504 is the response to a revision from before a restore of etcd.
+    for (number, fault) in (1..).zip([Close, Event(410), Status(410), Event(504), Status(500), Garbage, Hang])
+    {
+        cluster.sync()?;
+        let (began, name) = (Instant::now(), format!("web{number}"));
+        cluster.api.disturb(fault);
+        cluster.apply(&Service::new(&name, addresses::cluster_ip(number), 8080, Vec::new()));
+        wait_for(&format!("{fault:?}"), TIMEOUT, || {
+            host.cli("service list").is_ok_and(|list| list.contains(&name))
+        });
+        figure("watch", &format!("stale after {fault:?}"), format!("{:.1?}", began.elapsed()));
+    }
+    until("the node is healthy", TIMEOUT, || host.cli("status")).map(drop)
+}
+
+#[test]
+fn the_command_line_chooses_a_proxy_as_kubectl_does() -> Result<()> {
+    let cluster = Cluster::new("kpproxy", 1, PodNetwork::Overlay)?;
+    let (host, own) = (&cluster.lab.hosts[0], addresses::node(0).v4.to_string());
+    let kubeconfig = host.config().with_file_name("proxied");
+    let cases = [
+        (&*own, "http://127.0.0.1:3128", "", true),
+        (&own, "127.0.0.1:3128", "example.org", true),
+        (&own, "http://127.0.0.1:3128", &own, false),
+        ("127.0.0.1", "http://127.0.0.1:3128", "", false),
+    ];
+    for (server, proxy, exceptions, is_proxied) in cases {
+        let listener =
+            host.netns.enter(|| TcpListener::bind(("0.0.0.0", if is_proxied { 3128 } else { 6443 })))??;
+        listener.set_nonblocking(true)?;
+        let config = json!({
+            "current-context": "lab",
+            "clusters": [{ "name": "lab", "cluster": { "server": format!("https://{server}:6443"), "insecure-skip-tls-verify": true } }],
+            "contexts": [{ "name": "lab", "context": { "cluster": "lab" } }],
+        });
+        fs::write(&kubeconfig, config.to_string())?;
+        let mut command = host.overlay();
+        command.args(["flows", "--kubernetes"]).env("KUBECONFIG", &kubeconfig).env_remove("no_proxy");
+        let mut client =
+            command.envs([("HTTPS_PROXY", proxy), ("NO_PROXY", exceptions)]).stderr(Stdio::null()).spawn()?;
+        let (stream, _) =
+            until("a connection", TIMEOUT, || listener.accept().context(format!("{server} by {proxy}")))?;
+        assert_eq!(BufReader::new(stream).fill_buf()?.starts_with(b"CONNECT"), is_proxied);
+        client.kill()?;
+        client.wait()?;
+    }
+    Ok(())
+}
