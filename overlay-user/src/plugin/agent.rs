@@ -89,6 +89,6 @@ impl Agent {
     }
 }
 
-fn is_unavailable(error: &ClientError) -> bool {
+pub(super) fn is_unavailable(error: &ClientError) -> bool {
     matches!(error, ClientError::NotRunning(_) | ClientError::Broken(_) | ClientError::TimedOut(_))
 }

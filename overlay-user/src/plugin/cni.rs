@@ -98,7 +98,7 @@ async fn execute(call: Call, config: Config) -> Result<Option<Value>> {
         }
         Call::Del(attachment, netns) => delete(&agent, &attachment, netns.as_deref()).await?,
         Call::Check(request, result) => {
-            check::check(&agent, &namespace(&request.netns)?, &request, &result).await?;
+            check::check(&agent.without_waiting(), &namespace(&request.netns)?, &request, &result).await?;
         }
         Call::Gc(valid) => collect_garbage(&agent, &config.name, &valid).await?,
         Call::Status => status::check(&agent.without_waiting(), &config).await?,

@@ -19,19 +19,20 @@ const PLUGIN_TIMEOUT: Duration = Duration::from_secs(8);
 #[test]
 fn del_is_queued_and_add_waits() {
     let mut nodes = Nodes::new("cniaway", 1);
-    let [(stays, first), (_leaves, second), (new, third)] = ["a", "b", "c"].map(|name| nodes.pod(0, name));
+    let [(stays, first), (leaves, second), (new, third)] = ["a", "b", "c"].map(|name| nodes.pod(0, name));
     let first = first.with("prevResult", first.add());
     let (before, empty) = (nodes.footprint(0), devices(&new));
-    second.add();
+    let added = second.with("runtimeConfig", serde_json::json!({ "aliases": ["api"] })).add();
+    let broken = second.with("prevResult", added);
+    nodes.host(0).cli("endpoint show api").expect("the alias names it");
     nodes.fleet.lab.hosts[0].kill_agent().expect("killed");
     nodes.call(0).fails("STATUS", 50, "agent is not running");
-    thread::scope(|scope| {
-        scope.spawn(|| first.fails("CHECK", 11, "agent is not running"));
-        third.fails("ADD", 11, "agent is not running");
-    });
+    first.passes("CHECK");
+    leaves.ip("link set eth0 down").expect("down");
+    broken.fails("CHECK", 101, "eth0 is down");
+    third.fails("ADD", 11, "agent is not running");
     assert_eq!(devices(&new), empty);
     conforms("5 Error", "11 for a condition that should clear up");
-    conforms("2 CHECK", "should fail without its daemon");
 
     let run_dir = nodes.host(0).dir.join("run");
     fs::write(run_dir.join("detach"), "not a directory").expect("written");

@@ -144,7 +144,7 @@ fn request(environment: &Environment<'_>, config: &Config) -> Result<Request> {
         (None, Some(name)) => name,
         (_, None) => container.clone(),
     };
-    let Capabilities { port_mappings, bandwidth, ips, mac, mut aliases, pod_annotations } =
+    let Capabilities { port_mappings, bandwidth, ips, mac, aliases, pod_annotations } =
         config.get("runtimeConfig")?.flatten().unwrap_or_default();
     // Host port 0 means that the container only exposes the port.
     let mapped = port_mappings.iter().filter(|port| port.host_port != 0);
@@ -154,7 +154,7 @@ fn request(environment: &Environment<'_>, config: &Config) -> Result<Request> {
         network: config.network().to_owned(),
         netns,
         name,
-        aliases: aliases.remove(&config.name).flatten().unwrap_or_default(),
+        aliases: aliases.and_then(|aliases| aliases.in_network(&config.name)).unwrap_or_default(),
         ips: if ips.is_empty() { ips_from_args(environment, config)? } else { ips },
         allowed_ips: allowed_ips(environment, config, pod_annotations.get(ALLOW_IPS_ANNOTATION))?,
         mac: mac.or(environment.argument("MAC")?),

@@ -40,12 +40,29 @@ pub(super) struct Capabilities {
     #[serde(deserialize_with = "or_empty")]
     pub(super) ips: Vec<String>,
     pub(super) mac: Option<String>,
-    /// The container's aliases in each of its networks, by the name of their configuration.
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) aliases: BTreeMap<String, Option<Vec<String>>>,
+    pub(super) aliases: Option<Aliases>,
     /// Passed only if the configuration declares this capability.
     #[serde(rename = "io.kubernetes.cri.pod-annotations", deserialize_with = "or_empty")]
     pub(super) pod_annotations: BTreeMap<String, String>,
+}
+
+/// The container's further names.
+#[derive(Debug, Deserialize)]
+#[serde(untagged, expecting = "aliases is neither a list of names nor a map of such lists")]
+pub(super) enum Aliases {
+    /// The form of the conventions.
+    List(Vec<String>),
+    /// Podman's form, by the name of each network's configuration.
+    ByNetwork(BTreeMap<String, Option<Vec<String>>>),
+}
+
+impl Aliases {
+    pub(super) fn in_network(self, name: &str) -> Option<Vec<String>> {
+        match self {
+            Self::List(names) => Some(names),
+            Self::ByNetwork(mut all) => all.remove(name)?,
+        }
+    }
 }
 
 /// containerd capitalises these keys and those of `Bandwidth`; plugins in Go ignore case.

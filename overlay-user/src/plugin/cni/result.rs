@@ -32,7 +32,7 @@ pub(super) struct Success {
 pub(super) struct Interface {
     pub(super) name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    mac: Option<String>,
+    pub(super) mac: Option<String>,
     /// The container's namespace; empty on the host.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) sandbox: String,
