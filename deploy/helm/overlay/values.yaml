@@ -1,7 +1,12 @@
+# With false, the chart renders nothing. A parent chart can use it as the condition of this dependency.
+enabled: true
+
 image:
   repository: localhost/overlay
   # Defaults to the chart's appVersion.
   tag: ""
+  # Pins the image, as in sha256:...
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -21,7 +26,7 @@ kubernetes: {}
 node: {}
 # Keys of [firewall] in overlay.toml: routed_clients (default false), forward_rules (default true).
 firewall: {}
-# Additional sections of overlay.toml, as text.
+# Additional sections and keys of overlay.toml, as text.
 extraConfig: ""
 
 # k3s, rke2, k0s or microk8s: use the host paths of that distribution. Turn its own network plugin off first.
@@ -45,6 +50,9 @@ metrics:
   port: 9641
 
 maxUnavailable: 1
+podAnnotations: {}
+podLabels: {}
+affinity: {}
 nodeSelector:
   kubernetes.io/os: linux
 # A node is not ready before it has a network, so the agent tolerates every taint.

@@ -124,3 +124,31 @@ fn the_distribution_selects_the_host_paths() {
         assert!(format!("{refused:#}").contains("schema"), "{refused:#}");
     }
 }
+
+#[test]
+fn the_customary_values_take_effect() {
+    let Some(helm) = helm("chart::the_customary_values_take_effect") else { return };
+    let render = |values: &str| run(template(&helm).arg("--set").arg(values)).map(|yaml| objects(&yaml));
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let all = render(&format!(
+        "podLabels.team=net,podAnnotations.scrape=true,affinity.nodeAffinity.x=y,image.digest={digest},node.endpoints=veth,\
+         extraConfig=[vxlan]\r\nport = 8472\r\n[ node ] # the second NIC\r\nunderlay = \"eth1\""
+    ));
+    let find = |path| {
+        all.as_ref().expect("rendered").iter().find_map(|object| object.pointer(path)?.as_str()).expect(path)
+    };
+    assert_eq!(find("/spec/template/metadata/labels/team"), "net");
+    assert_eq!(find("/spec/template/metadata/annotations/scrape"), "true");
+    assert_eq!(find("/spec/template/spec/affinity/nodeAffinity/x"), "y");
+    assert!(find("/spec/template/spec/initContainers/0/image").ends_with(&format!("@{digest}")));
+    let config = Config::parse(find("/data/overlay.toml"), "h1").expect("the agent accepts it");
+    assert_eq!((config.node.underlay.as_deref(), config.vxlan.port), (Some("eth1"), 8472));
+
+    let twice =
+        render("node.endpoints=veth,extraConfig=[node]\nendpoints = \"netkit\"").expect_err("refused");
+    assert!(format!("{twice:#}").contains("sets node.endpoints already"), "{twice:#}");
+    assert_eq!(
+        render("enabled=false,kubernetes.migrate_from_flannel=true").expect("rendered"),
+        [] as [Value; 0]
+    );
+}

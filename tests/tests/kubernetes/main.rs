@@ -42,6 +42,7 @@ enum Step {
 const STEPS: &[(&str, Step)] = &[
     ("manifests", Bare(packages::manifests)),
     ("chart", Bare(packages::chart)),
+    ("admission", Alone(packages::admission)),
     ("deb", Bare(packages::deb)),
     ("unfit_nodes", Bare(install::unfit_nodes)),
     ("no_pod_cidr", Bare(install::no_pod_cidr)),

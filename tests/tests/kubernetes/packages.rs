@@ -1,7 +1,8 @@
 //! The manifests, the chart and the Debian package.
 
 use anyhow::{Result, ensure};
-use overlay_tests::kubernetes::{APPLY, Lab, path_from_env};
+use overlay_lab::until;
+use overlay_tests::kubernetes::{APPLY, Lab, Options, SLOW, path_from_env};
 
 const TEMPLATE: &str = "helm template overlay deploy/helm/overlay -n kube-system";
 
@@ -38,4 +39,26 @@ pub(crate) fn deb(lab: &Lab) -> Result<()> {
     let package = path_from_env("OVERLAY_DEB")?;
     let line = r#"unshare --mount bash tests/tests/kubernetes/files/deb.sh "$1""#;
     lab.outside.script(line, &[&package.to_string_lossy()]).map(drop)
+}
+
+/// An agent's token patches its own Node, and no other.
+pub(crate) fn admission() -> Result<()> {
+    let lab = Lab::up("admission", Options::nodes(1)?)?;
+    lab.sh("helm install overlay deploy/helm/overlay -n kube-system")?;
+    for node in ["own", "other"] {
+        lab.create("/api/v1/nodes", &serde_json::json!({ "metadata": { "name": node } }))?;
+    }
+    lab.sh(r#"kubectl -n kube-system run agent --image=x --overrides='{"spec":{"nodeName":"own","serviceAccountName":"overlay"}}'"#)?;
+    let token = lab.sh(
+        "kubectl -n kube-system create token overlay --bound-object-kind=Pod --bound-object-name=agent",
+    )?;
+    let patch = |node| {
+        let annotation = r#"{"metadata":{"annotations":{"overlay/vtep":"192.0.2.1"}}}"#;
+        format!("kubectl --token={} patch node {node} --subresource=status -p '{annotation}'", token.trim())
+    };
+    // kubectl reads the subresource first.
+    lab.sh("kubectl create clusterrole read --verb=get --resource=nodes/status")?;
+    lab.sh("kubectl create clusterrolebinding read --clusterrole=read --serviceaccount=kube-system:overlay")?;
+    until("the policy is active", SLOW, || refused(&lab, &patch("other"), "only its own Node"))?;
+    lab.sh(&patch("own")).map(drop)
 }

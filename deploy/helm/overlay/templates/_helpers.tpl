@@ -5,37 +5,42 @@ labels:
   app.kubernetes.io/name: overlay
 {{- end }}
 
+{{/* TOML allows each section once, so the lines of extraConfig join those of the other values. */}}
 {{- define "overlay.config" -}}
-[cluster]
-engine = "kubernetes"
-{{- with .Values.kubernetes }}
+{{- $listen := printf "%s:%v" .Values.metrics.address .Values.metrics.port }}
+{{- $values := dict "cluster" (dict "engine" "kubernetes") "metrics" (dict "listen" $listen) }}
+{{- $values = merge $values (dict "cluster.kubernetes" .Values.kubernetes "node" .Values.node "firewall" .Values.firewall) }}
+{{- $order := list "cluster" "cluster.kubernetes" "node" "firewall" "metrics" }}
+{{- $extra := dict }}
+{{- $section := "metrics" }}
+{{- range .Values.extraConfig | default "" | replace "\r" "" | splitList "\n" | compact }}
+  {{- if regexMatch `^\s*\[\s*[a-z_.]+\s*\]` . }}
+    {{- $section = regexFind `[a-z_.]+` . }}
+    {{- $order = append $order $section | uniq }}
+  {{- else }}
+    {{- $key := regexFind `^\s*[a-z_]+` . | trim }}
+    {{- if hasKey (get $values $section | default dict) $key }}
+      {{- fail (printf "extraConfig: another value sets %s.%s already; remove one of them" $section $key) }}
+    {{- end }}
+    {{- $_ := set $extra $section (append (get $extra $section | default list) .) }}
+  {{- end }}
+{{- end }}
+{{- $sections := list }}
+{{- range $name := $order }}
+  {{- $lines := list }}
+  {{- range $key, $value := get $values $name | default dict }}
+    {{- $lines = append $lines (printf "%s = %s" $key (toJson $value)) }}
+  {{- end }}
+  {{- with concat $lines (get $extra $name | default list) }}
+    {{- $sections = append $sections (printf "[%s]\n%s" $name (join "\n" .)) }}
+  {{- end }}
+{{- end }}
+{{- join "\n\n" $sections }}
+{{- end }}
 
-[cluster.kubernetes]
-{{- range $key, $value := . }}
-{{ $key }} = {{ toJson $value }}
-{{- end }}
-{{- end }}
-{{- with .Values.node }}
-
-[node]
-{{- range $key, $value := . }}
-{{ $key }} = {{ toJson $value }}
-{{- end }}
-{{- end }}
-{{- with .Values.firewall }}
-
-[firewall]
-{{- range $key, $value := . }}
-{{ $key }} = {{ toJson $value }}
-{{- end }}
-{{- end }}
-
-[metrics]
-listen = "{{ .Values.metrics.address }}:{{ .Values.metrics.port }}"
-{{- with .Values.extraConfig }}
-
-{{ . }}
-{{- end }}
+{{/* An upgrade with --reuse-values may lack the value. */}}
+{{- define "overlay.enabled" -}}
+{{ if ne (toString .Values.enabled) "false" }}true{{ end }}
 {{- end }}
 
 {{/* The flags that say which other network plugins may be on a node. */}}
@@ -63,7 +68,7 @@ listen = "{{ .Values.metrics.address }}:{{ .Values.metrics.port }}"
 {{- end }}
 
 {{- define "overlay.image" -}}
-image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}

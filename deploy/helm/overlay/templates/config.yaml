@@ -1,3 +1,4 @@
+{{- if include "overlay.enabled" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -6,3 +7,4 @@ metadata:
 data:
   overlay.toml: |
     {{- include "overlay.config" . | nindent 4 | replace "\n    \n" "\n\n" }}
+{{- end }}

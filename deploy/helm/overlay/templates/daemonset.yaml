@@ -1,3 +1,4 @@
+{{- if include "overlay.enabled" . -}}
 {{- $isMicroK8s := eq (.Values.distribution | default "") "microk8s" -}}
 apiVersion: apps/v1
 kind: DaemonSet
@@ -17,7 +18,13 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: overlay
+        {{- range $key, $value := omit (.Values.podLabels | default dict) "app.kubernetes.io/name" }}
+        {{ quote $key }}: {{ quote $value }}
+        {{- end }}
       annotations:
+        {{- range $key, $value := omit (.Values.podAnnotations | default dict) "kubectl.kubernetes.io/default-container" "checksum/config" }}
+        {{ quote $key }}: {{ quote $value }}
+        {{- end }}
         kubectl.kubernetes.io/default-container: agent
         checksum/config: {{ include "overlay.config" . | sha256sum }}
     spec:
@@ -32,6 +39,10 @@ spec:
       {{- end }}
       nodeSelector:
         {{- include "overlay.nodeSelector" (list . "overlay") | nindent 8 }}
+      {{- with .Values.affinity }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       tolerations:
         {{- toYaml .Values.tolerations | nindent 8 }}
       securityContext:
@@ -126,3 +137,4 @@ spec:
         {{- if $isMicroK8s }}
         - {name: host-credentials, hostPath: {path: /var/snap/microk8s/current/credentials, type: Directory}}
         {{- end }}
+{{- end }}

@@ -1,3 +1,4 @@
+{{- if include "overlay.enabled" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -46,3 +47,4 @@ subjects:
   - kind: ServiceAccount
     name: overlay
     namespace: {{ .Release.Namespace }}
+{{- end }}
