@@ -26,6 +26,7 @@ mod deny;
 mod drops;
 mod forward_rules;
 mod forward_stats;
+mod index;
 mod legacy;
 mod marks;
 mod mesh;

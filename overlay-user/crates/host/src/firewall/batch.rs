@@ -18,7 +18,7 @@ use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
 use ring::digest::{SHA256, digest};
 use rustix::io::Errno;
 
-use super::{Fingerprint, attributes::Attributes, canonical, chains::Chain, rule::Rule};
+use super::{Fingerprint, attributes::Attributes, canonical, chains::Chain, index::Indexed, rule::Rule};
 use crate::netlink::generic;
 
 /// The family and name of the table.
@@ -109,7 +109,8 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn new(table: &str, chains: Vec<Chain>) -> Self {
-        // Chains come before all rules, because rules jump to chains.
+        let Indexed { chains, maps, .. } = Indexed::new(table, chains);
+        // Chains come before the maps and the rules, which jump to them.
         let mut messages: Vec<_> = chains.iter().map(|each| chain(table, each)).collect();
         let count = messages.len();
         for Chain { name, rules, .. } in chains {
@@ -119,6 +120,7 @@ impl Contents {
         let sent: Vec<Attributes> = messages.iter().map(attributes).collect();
         let (chains, rules) = sent.split_at(count);
         let fingerprint = Fingerprint { digest: digest_of(chains, rules), rules: rules.len() };
+        messages.splice(count..count, maps);
         Self { table: table.to_owned(), messages, fingerprint }
     }
 
@@ -189,10 +191,14 @@ pub(super) fn expressions(rule: &Attributes) -> Vec<(String, Attributes)> {
         .collect()
 }
 
-/// For each rule, whether the installed chain contains it.
+/// For each rule, whether the installed chain contains it, or one that `Indexed` has split off that.
 pub(super) fn has(chain: ChainId<'_>, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
-    let installed: BTreeSet<Vec<u8>> = rules(TABLE)?.iter().map(canonical::of_rule).collect();
-    let canonical = |rule| canonical::of_rule(&attributes(&chain.new_rule(rule)));
+    let installed: BTreeSet<Vec<u8>> = rules(TABLE)?
+        .iter()
+        .filter(|rule| rule.text(canonical::RULE_CHAIN).starts_with(chain.name))
+        .map(canonical::of_expressions)
+        .collect();
+    let canonical = |rule| canonical::of_expressions(&attributes(&chain.new_rule(rule)));
     Ok(desired.map(|rule| installed.contains(&canonical(rule))).collect())
 }
 

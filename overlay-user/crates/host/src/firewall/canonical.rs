@@ -8,7 +8,7 @@ use super::attributes::Attributes;
 /// The attributes that define a chain: name, hook, policy and type.
 const OF_CHAIN: [u16; 4] = [3, 4, 5, 7];
 /// The chain of a rule, and its expressions.
-const RULE_CHAIN: u16 = 2;
+pub(super) const RULE_CHAIN: u16 = 2;
 const RULE_EXPRESSIONS: u16 = 4;
 /// The name of an expression, and its attributes.
 const NAME: u16 = 1;
@@ -17,7 +17,7 @@ const DATA: u16 = 2;
 const VERDICT: u16 = 2;
 /// For each expression: its name, its last significant attribute, and the attributes that hold a value or verdict. The
 /// kernel adds the later attributes, such as counters and defaults.
-const EXPRESSIONS: [(&[u8], u16, &[u16]); 12] = [
+const EXPRESSIONS: [(&[u8], u16, &[u16]); 13] = [
     (b"bitwise\0", 5, &[4, 5]),
     (b"cmp\0", 3, &[3]),
     (b"counter\0", 0, &[]),
@@ -26,6 +26,7 @@ const EXPRESSIONS: [(&[u8], u16, &[u16]); 12] = [
     (b"fib\0", 3, &[]),
     (b"immediate\0", 2, &[2]),
     (b"log\0", 2, &[]),
+    (b"lookup\0", 0, &[]),
     (b"masq\0", 0, &[]),
     (b"meta\0", 3, &[]),
     (b"nat\0", 6, &[]),
@@ -45,6 +46,13 @@ pub(super) fn of_chain(chain: &Attributes) -> Vec<u8> {
 pub(super) fn of_rule(rule: &Attributes) -> Vec<u8> {
     let mut out = Vec::new();
     push(&mut out, RULE_CHAIN, get(rule, RULE_CHAIN));
+    out.extend(of_expressions(rule));
+    out
+}
+
+/// The same without the rule's chain.
+pub(super) fn of_expressions(rule: &Attributes) -> Vec<u8> {
+    let mut out = Vec::new();
     for expression in NlasIterator::new(get(rule, RULE_EXPRESSIONS)).map_while(Result::ok) {
         let expression = read(expression.value());
         let name = get(&expression, NAME);

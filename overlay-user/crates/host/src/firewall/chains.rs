@@ -61,6 +61,13 @@ pub(super) struct Chain {
     pub(super) rules: Vec<Rule>,
 }
 
+impl Chain {
+    /// Whether it sees only the first packet of a connection.
+    pub(super) fn is_nat(&self) -> bool {
+        self.base.map_or_else(|| [PUBLISHED, MESH].contains(&&*self.name), |base| base.kind == "nat")
+    }
+}
+
 /// The chains that the rules need. Without a NAT chain, netfilter does no NAT.
 pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
     use InetHookNumber::{Forward, LocalIn, LocalOut, PostRouting, PreRouting};

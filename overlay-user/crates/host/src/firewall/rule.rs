@@ -10,15 +10,17 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
-    Bitwise, Cmp, DataAttribute, Expressions, Meta, MetaKey, Operator, Payload, Register,
+    Bitwise, Cmp, DataAttribute, Expressions, Lookup, Meta, MetaKey, Operator, Payload, Register,
 };
 use overlay_common::header::protocol;
-use overlay_model::cluster::Protocol;
+use overlay_model::cluster::{NodePort, Protocol};
 
 use crate::forwarding::Family;
 
 /// The first two registers (`NFT_REG_1`, `NFT_REG_2`).
 const REGISTERS: [u32; 2] = [1, 2];
+/// The second 32 bits of the first register (`NFT_REG32_01`).
+const SECOND_WORD: u32 = 9;
 /// The size of a device name in a register (`IFNAMSIZ`).
 const IFNAMSIZ: usize = 16;
 /// `NFPROTO_IPV4` and `NFPROTO_IPV6`.
@@ -60,17 +62,27 @@ pub(super) enum End {
     Destination,
 }
 
+/// A destination that a rule matches exactly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Match {
+    Port(NodePort),
+    Daddr(IpAddr),
+}
+
 /// A rule: matches, followed by actions.
 #[derive(Clone, Debug)]
 pub(super) struct Rule {
     /// The comment that `nft list` shows.
     pub(super) comment: &'static str,
     pub(super) expressions: Vec<Expressions>,
+    /// The destination port and address among the matches.
+    pub(super) port: Option<NodePort>,
+    pub(super) daddr: Option<IpAddr>,
 }
 
 impl Rule {
     pub(super) fn new(comment: &'static str) -> Self {
-        Self { comment, expressions: Vec::new() }
+        Self { comment, expressions: Vec::new(), port: None, daddr: None }
     }
 
     /// Matches an IP version.
@@ -122,7 +134,7 @@ impl Rule {
 
     /// Matches the destination address.
     pub(super) fn daddr(self, ip: IpAddr) -> Self {
-        self.address(End::Destination, ip).compare(Operator::Equal, octets(ip))
+        Self { daddr: Some(ip), ..self }.address(End::Destination, ip).compare(Operator::Equal, octets(ip))
     }
 
     /// Matches any local destination address.
@@ -164,7 +176,7 @@ impl Rule {
 
     /// Matches the protocol and destination port.
     pub(super) fn port(self, protocol: Protocol, port: u16) -> Self {
-        self.port_at(End::Destination, protocol, port)
+        Self { port: Some(NodePort { port, protocol }), ..self }.port_at(End::Destination, protocol, port)
     }
 
     /// Matches the protocol and the port of one end.
@@ -216,6 +228,22 @@ impl Rule {
         self.payload(TRANSPORT_HEADER, offset, 2)
             .compare(Operator::GreatherThanEqual, first.to_be_bytes())
             .compare(Operator::LessThanEqual, last.to_be_bytes())
+    }
+
+    /// Takes the verdict from a map of this batch, whose keys are of the same kind as `like`.
+    pub(super) fn vmap(self, like: Match, name: &str, id: u32) -> Self {
+        let loaded = match like {
+            Match::Port(_) => self
+                .meta(MetaKey::L4Proto)
+                .push(raw_expression("payload", &[SECOND_WORD, TRANSPORT_HEADER, 2, 2])),
+            Match::Daddr(ip) => self.address(End::Destination, ip),
+        };
+        loaded.push(Expressions::Lookup(vec![
+            Lookup::Set(name.to_owned()),
+            Lookup::SourceRegister(Register::Reg1),
+            Lookup::DestinationRegister(Register::Verdict),
+            Lookup::SetId(id),
+        ]))
     }
 
     fn push(mut self, expression: Expressions) -> Self {
@@ -301,7 +329,7 @@ const fn ttl_offset(is_ipv4: bool) -> u32 {
     if is_ipv4 { 8 } else { 7 }
 }
 
-fn octets(ip: IpAddr) -> Vec<u8> {
+pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),

@@ -9,7 +9,7 @@ use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
 use super::{
     FirewallError, Rules,
     batch::Contents,
-    chains::{Chain, MESH, PUBLISHED, chains},
+    chains::{Chain, chains},
 };
 use crate::netlink::generic;
 
@@ -25,7 +25,7 @@ pub struct Standby {
 impl Standby {
     /// Makes the table a copy of the NAT chains of these rules. Returns whether that took a batch.
     pub fn sync(&mut self, rules: &Rules) -> Result<bool, FirewallError> {
-        let chains: Vec<_> = chains(rules).into_iter().filter_map(after_main_table).collect();
+        let chains: Vec<_> = chains(rules).into_iter().filter(Chain::is_nat).map(after_main_table).collect();
         let previous = self.installed.take();
         if chains.is_empty() {
             return Ok(false);
@@ -45,11 +45,9 @@ impl Standby {
 }
 
 /// A NAT chain, moved so that it sees only the connections that the main table did not translate.
-fn after_main_table(mut chain: Chain) -> Option<Chain> {
-    match &mut chain.base {
-        Some(base) if base.kind == "nat" => base.priority += 1,
-        None if [PUBLISHED, MESH].contains(&&*chain.name) => {}
-        _ => return None,
+fn after_main_table(mut chain: Chain) -> Chain {
+    if let Some(base) = &mut chain.base {
+        base.priority += 1;
     }
-    Some(chain)
+    chain
 }
