@@ -16,7 +16,7 @@ pub(super) fn problem((key, lost): (Key, LostEdit)) -> Problem {
             format!("applies as policy {}, because another was added under its name", quoted(name))
         }
         Cause::InUse(node) => {
-            format!("has not deleted it, because node {} has containers in it", quoted(node))
+            format!("is undone, because it would cut off the containers of node {}", quoted(node))
         }
         Cause::Deleted | _ => "is discarded, because other nodes have deleted that meanwhile".to_owned(),
     };

@@ -1,4 +1,4 @@
-//! Restores a network that was deleted by a node which did not know this node's containers in it.
+//! Restores a network that was deleted or renumbered by a node which did not know this node's containers in it.
 //!
 //! The network's policies, services, ports and routes return with it, before this node's view changes.
 
@@ -7,12 +7,16 @@ use std::{
     mem,
 };
 
-use overlay_model::cluster::EndpointId;
+use overlay_model::cluster::{EndpointId, Network};
 
 use super::Machine;
 use crate::membership::{
     editable::Editable,
-    record::{Cause, Key, NetworkRecord, PolicyRecord, PublishedRecord, Record, RouteRecord, ServiceRecord},
+    liveness::Alive,
+    record::{
+        Cause, EndpointRecord, Key, NetworkRecord, PolicyRecord, PublishedRecord, Record, RouteRecord,
+        ServiceRecord,
+    },
     replicas::Replicated,
 };
 
@@ -65,6 +69,9 @@ impl Machine {
             return;
         }
         let mut in_use = InUse { used, version, ..mem::take(&mut self.in_use) };
+        for (name, kept) in &in_use.networks {
+            self.undo_renumbering(name, kept, &in_use.ended);
+        }
         let networks = &self.known.index().definitions;
         let deleted = in_use.networks.iter().filter(|(name, _)| networks.is_deleted(name));
         let deleted: Kept<NetworkRecord> = deleted
@@ -82,6 +89,40 @@ impl Machine {
             }
         }
         self.in_use = in_use;
+    }
+
+    /// Restores a network whose latest definition cuts off a local container, unless that would cut off another.
+    fn undo_renumbering(&mut self, name: &String, kept: &NetworkRecord, ended: &BTreeSet<u64>) {
+        let index = self.known.index();
+        let Some(latest) =
+            index.definitions.latest(name).filter(|latest| latest.stamp != kept.stamp).cloned()
+        else {
+            return;
+        };
+        let [Some(before), Some(after)] = [kept, &latest].map(|record| record.value()?.named(name)) else {
+            return;
+        };
+        let fits = |network: &Network, record: &EndpointRecord| {
+            network.vni.get() == record.vni && record.ips.iter().all(|ip| network.check_address(*ip).is_ok())
+        };
+        let (mut is_needed, ids) = (false, index.network(name).into_iter().flat_map(|network| &network.ids));
+        for (id, node) in ids.flat_map(|(id, nodes)| nodes.iter().map(move |node| (id, &**node))) {
+            let Some(record) = self.endpoint_record(node, id).filter(|record| !record.host) else { continue };
+            match (fits(&before, record), fits(&after, record)) {
+                (true, false) => is_needed |= node == self.name && !ended.contains(&record.count),
+                (false, true) if self.alive(node) < Alive::Gone => return,
+                _ => {}
+            }
+        }
+        // With the latest history, its author does not repeat the update.
+        let restored =
+            |stamp| NetworkRecord { stamp, network: kept.network.clone(), history: latest.history.clone() };
+        if is_needed
+            && self.claim(name, restored).is_ok()
+            && let Some(command) = latest.command(name, kept.value())
+        {
+            self.report(Key::Network(name.clone()), latest.stamp, Cause::InUse(self.name.clone()), command);
+        }
     }
 
     /// Restores the objects that were deleted with a network in use, and then updates `kept`.

@@ -175,7 +175,7 @@ pub enum Cause {
     Unmerged(String),
     /// Another policy was added under its name, so it applies under this one.
     Renamed(String),
-    /// It has deleted a network in which this node has containers.
+    /// It has deleted or renumbered a network in which this node has containers.
     InUse(String),
     /// Other nodes have deleted its network, or have deleted the object and no longer know when.
     Deleted,

@@ -170,3 +170,20 @@ async fn a_revocation_outlasts_its_node_and_its_author() {
     world.run(SETTLE).await;
     assert!(world.agent(1).view().await.cluster.nodes["h2"].revoked);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_network_is_renumbered_only_if_no_container_loses_by_that() {
+    for has_container in [false, true] {
+        let mut world = partitioned().await;
+        if has_container {
+            world.add_container(1, "red", None).await.expect("added");
+        }
+        world.agent(0).change(objects::renumber_red).await.expect("it seems unused");
+        world.heal().await;
+        assert_eq!(
+            objects::is_renumbered(&world.agent(0).view().await.cluster.networks["red"]),
+            !has_container
+        );
+        assert_eq!(world.agent(0).lost_edits().await.len(), usize::from(has_container));
+    }
+}

@@ -23,6 +23,7 @@ enum Action {
     TakeAddress,
     CreateNetwork,
     DeleteNetwork,
+    RenumberNetwork,
     /// Deletes more objects than there are tombstones.
     Churn,
     Kill,
@@ -131,7 +132,7 @@ impl History {
             (2, Action::RemoveContainer),
             (2, Action::TakeAddress),
             (1, Action::CreateNetwork),
-            (2, Action::DeleteNetwork),
+            (3, self.pick(&[Action::DeleteNetwork, Action::RenumberNetwork])),
             (2, self.pick(&[Action::Churn, Action::Clone, Action::Leave])),
             (5, self.pick(&[Action::Kill, Action::Stop])),
             (20, Action::Start),
@@ -297,6 +298,10 @@ impl History {
                 }
             }
             Action::AddContainer(network) => {
+                // With containers in both of its subnets, some would have to be quarantined.
+                if agent.view().await.cluster.networks.get(network).is_some_and(objects::is_renumbered) {
+                    return Ok(());
+                }
                 let Ok(name) = self.world.add_container(host, network, None).await else { return Ok(()) };
                 let ip = self.world.containers(host).await[&name];
                 if let Some((other, _)) = used.find(|(_, other)| other.ip == ip) {
@@ -316,6 +321,7 @@ impl History {
             }
             Action::CreateNetwork => drop(agent.change(objects::create_red).await),
             Action::DeleteNetwork => drop(agent.delete_network("red").await),
+            Action::RenumberNetwork => drop(agent.change(objects::renumber_red).await),
             Action::Churn => {
                 drop(
                     agent

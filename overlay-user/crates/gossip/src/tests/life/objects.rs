@@ -1,7 +1,7 @@
 //! The objects that the simulated operator edits. Each has a small number as its content, and 0 deletes or resets it.
 
 use overlay_model::cluster::{
-    Cluster, NodePort, Published, Route, Service, ServiceEdit, ServiceId, error::MembershipError,
+    Cluster, Network, NodePort, Published, Route, Service, ServiceEdit, ServiceId, error::MembershipError,
     policy::PolicyText,
 };
 
@@ -64,6 +64,15 @@ pub(super) fn put_policy(
 pub(super) fn create_red(machine: &mut Machine) -> Result<(), MembershipError> {
     machine.create_network("red", None, network(3))?;
     put_policy(machine, "guard", "red", 1)
+}
+
+/// Gives `red` another subnet.
+pub(super) fn renumber_red(machine: &mut Machine) -> Result<(), MembershipError> {
+    machine.update_network("red", network(4))
+}
+
+pub(super) fn is_renumbered(red: &Network) -> bool {
+    red.subnets == network(4).subnets
 }
 
 /// Adds and deletes many policies.
