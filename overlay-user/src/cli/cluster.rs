@@ -48,7 +48,7 @@ pub(super) fn join(paths: &Paths, file: &Path) -> anyhow::Result<String> {
     let outcome = if replaces_key {
         "its key has replaced this host's"
     } else {
-        "this host joins the cluster when its agent starts"
+        "this host joins the cluster when its agent runs"
     };
     Ok(format!("stored the token; {outcome}\n"))
 }

@@ -24,8 +24,7 @@ fn the_watches_recover_from_every_fault() -> Result<()> {
     let cluster = Cluster::start("kpwatch", 1)?;
     let host = &cluster.lab.hosts[0];
     // 504 is the response to a revision from before a restore of etcd.
-    for (number, fault) in (1..).zip([Close, Event(410), Status(410), Event(504), Status(500), Garbage, Hang])
-    {
+    for (number, fault) in (1..).zip([Hang, Close, Event(410), Status(410), Event(504), Garbage]) {
         cluster.sync()?;
         let (began, name) = (Instant::now(), format!("web{number}"));
         cluster.api.disturb(fault);

@@ -1,9 +1,15 @@
-//! Many NodePorts and external IPs, which nftables finds through maps.
+//! Many node ports and external IPs, which nftables finds through maps.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
 use anyhow::Result;
-use overlay_lab::kubernetes::{Backend, Cluster, Endpoint, Outcome, Protocol, Service, addresses, client};
+use overlay_lab::{
+    kubernetes::{Backend, Cluster, Endpoint, Outcome, Protocol, Service, addresses, client},
+    wait_for,
+};
 use serde_json::{Value, json};
 
 /// The ports of these exceed one netlink message.
@@ -53,10 +59,11 @@ fn no_chain_grows_with_the_ports() -> Result<()> {
     }
     // Administrators save and load the ruleset.
     cluster.node(0).run(&["sh", "-ec", "nft list table inet overlay | unshare --net nft -f -"])?;
-    let handle = || cluster.node(0).run(&["sh", "-c", "nft --handle list table inet overlay | sed -n 1p"]);
-    let before = handle()?;
+    let audit = || cluster.lab.hosts[0].status().expect("a status")["audit"].take();
+    let before = audit();
     cluster.node(0).run(&["nft", "add", "table", "inet", "other"])?;
-    cluster.sync()?;
-    assert_eq!(handle()?, before, "the agent recognises its table");
+    let runs = audit()["runs"].take();
+    wait_for("an audit", Duration::from_secs(20), || audit()["runs"] != runs);
+    assert_eq!(audit()["repaired"], before["repaired"], "the agent recognises its table");
     Ok(())
 }

@@ -284,6 +284,12 @@ pub fn seeds(state_dir: &Path) -> Result<Vec<SocketAddr>, BootstrapError> {
     Ok(load(state_dir)?.seeds)
 }
 
+/// Like `seeds`, but it repairs nothing.
+pub(super) fn peek_seeds(state_dir: &Path) -> Vec<SocketAddr> {
+    let text = fs::read(state_dir.join(SEEDS.name)).unwrap_or_default();
+    serde_json::from_slice::<Seeds>(&text).unwrap_or_default().seeds
+}
+
 fn load(state_dir: &Path) -> Result<Seeds, BootstrapError> {
     let path = state_dir.join(SEEDS.name);
     match SEEDS.at(state_dir).load(|text| serde_json::from_slice(text).ok()) {

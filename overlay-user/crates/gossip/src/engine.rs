@@ -93,12 +93,14 @@ pub(super) struct Gossiper {
     routes: Routes,
     /// Former addresses of peers that have left, were removed, or have moved.
     left: BTreeSet<SocketAddr>,
-    /// The addresses of the last peers that have expired, which may be on the other side of a partition.
+    /// The addresses of the last peers that have expired or were removed, which may be on the other side of a partition.
     expired: VecDeque<SocketAddr>,
+    /// The seeds in the state directory, to which `overlay cluster join` may add.
+    pub(super) saved_seeds: Vec<SocketAddr>,
     /// When this node starts to relay each absent node's records, unless another does.
     relay_due: BTreeMap<String, Instant>,
     pub(super) relays_reviewed: Instant,
-    /// The highest generation under which peers relay records with this node's name.
+    /// A generation that this node must reach before all peers accept its records.
     relayed_generation: u64,
     /// The address of another node with this node's name, and when it was last seen.
     duplicate: Option<(SocketAddr, Instant)>,
@@ -136,6 +138,7 @@ impl Gossiper {
             left: BTreeSet::new(),
             host,
             expired: VecDeque::new(),
+            saved_seeds: Vec::new(),
             relay_due: BTreeMap::new(),
             relays_reviewed: Instant::now(),
             relayed_generation: 0,
@@ -376,7 +379,8 @@ async fn spawn(name: &str, generation: u64, listen: &ListenConfig<'_>) -> anyhow
         cluster_id: "overlay".to_owned(),
         gossip_interval: HOUSEKEEPING,
         listen_addr: listen.address,
-        seed_nodes: listen.seeds.iter().map(ToString::to_string).collect(),
+        // `heartbeat` contacts the seeds, and stops when one has left.
+        seed_nodes: Vec::new(),
         failure_detector_config: FailureDetectorConfig {
             dead_node_grace_period: DEAD_NODE_TTL,
             initial_interval: pace::MAX_INTERVAL * 2,

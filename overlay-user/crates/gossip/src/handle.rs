@@ -249,7 +249,7 @@ impl Gossip {
         id: &EndpointId,
         installed: EndpointRequest,
     ) -> Result<(), MembershipError> {
-        self.engine.lock().await.recover().await;
+        self.engine.lock().await.recover((u64::MAX, 0)).await;
         let key = Key::Endpoint(id.clone());
         self.change(
             |machine| {
@@ -339,10 +339,10 @@ impl Gossip {
         {
             tracing::warn!(%error, "cannot save that this node has reached its cluster");
         }
-        if self.ring.is_some() {
-            if let Err(error) = bootstrap::update_seeds(&dir, &engine.members(), engine.left()) {
-                tracing::warn!(%error, "cannot save the gossip addresses of the other nodes");
-            }
+        if self.ring.is_some()
+            && let Err(error) = bootstrap::update_seeds(&dir, &engine.members(), engine.left())
+        {
+            tracing::warn!(%error, "cannot save the gossip addresses of the other nodes");
         }
     }
 

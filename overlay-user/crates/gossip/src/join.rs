@@ -89,6 +89,7 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
     if store.generation() == 0 && peers.is_empty() && !is_seed(options) {
         bootstrap::expect_cluster(&options.state_dir).map_err(|error| state(io::Error::other(error)))?;
     }
+    let saved = (store.generation(), store.own_node().map_or(0, |node| node.seq));
     // The time gives a higher generation even to a node that has lost its state.
     let unix_seconds = || host.time().wall.as_secs();
     // Peers remember each generation for a while, so a node that is rejected repeatedly reuses the same one.
@@ -145,7 +146,7 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
             Some(_) | None => {
                 engine.store.rename(&options.node);
                 // Before the first flush, so that no peer withdraws these endpoints.
-                engine.recover().await;
+                engine.recover(saved).await;
                 engine.flush().await;
                 return Ok(engine);
             }

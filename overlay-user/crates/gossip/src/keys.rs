@@ -72,11 +72,17 @@ impl Gossip {
         self.peers().await.into_iter().filter(selects).map(|peer| peer.name).collect()
     }
 
-    /// Follows the ring's file. Never returns.
+    /// Follows the files of the ring and the seeds. Never returns.
     pub(super) async fn follow_ring(self) {
         loop {
             sleep(RELOAD_INTERVAL).await;
             if let Some(ring) = self.ring() {
+                let mut seeds = bootstrap::peek_seeds(&self.options.borrow().state_dir);
+                let mut engine = self.engine.lock().await;
+                let members = engine.members();
+                seeds.retain(|seed| !members.contains(seed));
+                engine.saved_seeds = seeds;
+                drop(engine);
                 let before = ring.list();
                 // The keys in memory stay while the file is unusable.
                 if ring.reload().is_ok() && ring.list() != before {

@@ -204,7 +204,7 @@ fn many_blocks_fit_and_too_many_rules_isolate_only_their_pods() -> Result<()> {
     let _backends = run_pods(&mut cluster)?;
     let restrict = |peers: Vec<Value>, ports: u16| {
         let port = |number: u16| json!({ "port": PORT + number / 2, "protocol": (["TCP", "UDP"][usize::from(number % 2)]) });
-        let ingress = json!([{ "from": peers, "ports": Vec::from_iter((0..ports).map(port)) }]);
+        let ingress = json!([{ "from": peers, "ports": (0..ports).map(port).collect::<Vec<_>>() }]);
         cluster.api.apply(pods::policy(
             NAMESPACE,
             "web",

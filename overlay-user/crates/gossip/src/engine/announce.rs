@@ -45,7 +45,10 @@ impl Gossiper {
     fn heartbeat(&mut self) {
         let alive = self.addresses.keys().filter(|name| self.machine.alive(name) == Alive::Up);
         let up: BTreeSet<SocketAddr> = alive.filter_map(|name| self.address(name)).collect();
-        let direct = self.seen.keys().filter(|id| !self.routes.contains_key(&*id.node_id));
+        let direct = self
+            .seen
+            .keys()
+            .filter(|id| !self.routes.contains_key(&*id.node_id) && !self.machine.has_left(&id.node_id));
         let silent = self
             .machine
             .silent()
@@ -56,6 +59,7 @@ impl Gossiper {
             .chain(self.routes.values().flatten().copied())
             .chain(silent.filter_map(|name| Some(self.target(name)?.listens)))
             .chain(self.seeds.iter().chain(&self.expired).copied())
+            .chain(self.saved_seeds.iter().filter(|seed| !self.left.contains(seed)).copied())
             .filter(|address| *address != self.own && !up.contains(address))
             .collect();
         self.pace.choose(&up, &unreachable).for_each(|peer| self.gossip_with(peer));

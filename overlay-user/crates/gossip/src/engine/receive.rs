@@ -9,7 +9,7 @@ use super::{DUPLICATE_HEARTBEATS, Gossiper, Seen, relay};
 use crate::bootstrap::MAX_SEEDS;
 use crate::membership::{
     known::{Learned, MAX_NODES},
-    record::{Key, Mode, NodeRecord},
+    record::{Key, Meta, MetaKey, NodeRecord, Record},
 };
 
 impl Gossiper {
@@ -89,6 +89,10 @@ impl Gossiper {
         let (name, generation) = (&*id.node_id, id.generation_id);
         let mut now = with_heartbeat(seen, state);
         if self.machine.known().is_gone(name, generation) {
+            // Nodes that have removed each other would never learn of it.
+            if now.advances > seen.advances && self.is_removed_in(state) {
+                self.relayed_generation = self.relayed_generation.max(self.generation + 1);
+            }
             return now;
         }
         let mut seen = seen;
@@ -133,6 +137,14 @@ impl Gossiper {
         now
     }
 
+    /// Whether a peer's state says that this generation of this node is removed.
+    fn is_removed_in(&self, state: &NodeState) -> bool {
+        let name = self.machine.name();
+        let parse = |key: Key| Record::parse(&key, state.get(&key.to_string())?).ok();
+        matches!(parse(Key::Meta(MetaKey::Removal(name.to_owned()))), Some(Record::Meta(Meta::Removal(removal))) if removal.generation >= self.generation)
+            || matches!(parse(Key::Node), Some(Record::Node(node)) if node.gone.iter().any(|gone| gone.node == name && gone.generation >= self.generation))
+    }
+
     /// Deletes records that a peer no longer has, for when chitchat may have collected their tombstones.
     fn remove_missing(&mut self, name: &str, generation: u64, state: &NodeState) {
         let known = self.machine.known().record_set(name).into_iter().flat_map(|set| set.records.keys());
@@ -155,16 +167,17 @@ impl Gossiper {
     /// Retires the addresses of the nodes that have left, were removed, or have expired.
     fn forget(&mut self, states: &BTreeMap<ChitchatId, NodeState>) {
         let known = self.machine.known();
-        let has_left = |name: &str| known.node(name).is_some_and(|node| node.mode == Mode::Leaving);
-        self.left
-            .extend(self.addresses.iter().filter(|(name, _)| has_left(name)).map(|(_, address)| address));
+        for (_, address) in self.addresses.iter().filter(|(name, _)| self.machine.has_left(name)) {
+            self.left.insert(*address);
+            self.seeds.retain(|seed| seed != address);
+        }
         let is_gone = |name: &str| known.record_set(name).is_none() && known.is_gone(name, 0);
         let gone = self.addresses.extract_if(.., |name, _| is_gone(name));
-        self.left.extend(gone.map(|(_, address)| address));
+        let mut expired: Vec<_> = gone.filter(|(_, address)| self.left.insert(*address)).collect();
         let is_known =
             |name: &str| known.record_set(name).is_some() || states.keys().any(|id| *id.node_id == *name);
         self.ignored.retain(|name, _| is_known(name));
-        let expired: Vec<_> = self.addresses.extract_if(.., |name, _| !is_known(name)).collect();
+        expired.extend(self.addresses.extract_if(.., |name, _| !is_known(name)));
         for (name, address) in expired {
             self.machine.forget(&name);
             self.expired.retain(|other| *other != address);

@@ -129,7 +129,9 @@ impl Gossiper {
             }
             state.set(format!("{HEADER}{name}"), serde_json::to_string(&header).unwrap_or_default());
         }
-        published.keys().for_each(|name| withdraw(state, name));
+        for name in published.keys() {
+            withdraw(state, name);
+        }
         self.relay_due = waiting;
         self.unannounced |= state.max_version() != before;
     }

@@ -13,6 +13,17 @@ pub(super) fn network(
     current: Option<&Definition>,
 ) -> Option<String> {
     let Some(wanted) = wanted else { return Some(format!("overlay network delete {name}")) };
+    // A subnet that has containers cannot be removed, so the lost ones are added beside it.
+    let mut wanted = wanted.clone();
+    if let Some(current) = current.filter(|current| current.vni == wanted.vni) {
+        let (subnets, gateways) = (
+            [&current.subnets[..], &wanted.subnets].concat(),
+            [&current.gateways[..], &wanted.gateways].concat(),
+        );
+        wanted = Some(Definition { subnets, gateways, ..wanted.clone() })
+            .filter(Definition::is_valid)
+            .unwrap_or(wanted);
+    }
     let settings = |net: &Definition| {
         [
             flags("subnet", &net.subnets),
@@ -33,7 +44,7 @@ pub(super) fn network(
         ]
     };
     let changed = |from: &Definition| -> String {
-        let both = settings(wanted).into_iter().zip(settings(from));
+        let both = settings(&wanted).into_iter().zip(settings(from));
         both.filter(|(wanted, before)| wanted != before).map(|(wanted, _)| wanted).collect()
     };
     let vni = wanted.vni;

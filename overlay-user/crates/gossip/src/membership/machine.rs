@@ -289,16 +289,13 @@ impl Machine {
             return Alive::Up;
         }
         match set.node() {
-            Some(record) => match self.liveness.state(node, record.mode) {
-                // The programs reply throughout a restart of the agent, so this host has shut down.
-                Alive::Upgrading
-                    if self.known.member(node).is_some()
-                        && self.liveness.state(node, Mode::Up) == Alive::Dead =>
-                {
-                    Alive::Dead
-                }
-                alive => alive,
-            },
+            Some(record) => {
+                // The programs reply throughout a restart of the agent, so a host that does not has shut down.
+                let is_off = record.mode == Mode::Upgrading
+                    && self.known.member(node).is_some()
+                    && self.liveness.state(node, Mode::Up) == Alive::Dead;
+                if is_off { Alive::Dead } else { self.liveness.state(node, record.mode) }
+            }
             // Its record set is still incomplete.
             None => Alive::Gone,
         }

@@ -21,7 +21,7 @@ const MAX_RUN: usize = 8;
 const MAX_ELEMENTS: usize = 256;
 /// `NFT_SET_ANONYMOUS`, `NFT_SET_CONSTANT` and `NFT_SET_MAP`. No other process can change such a map, so the fingerprint
 /// need not read it.
-const FLAGS: u32 = 1 | 2 | 8;
+const FLAGS: u32 = 0x1 | 0x2 | 0x8;
 /// `NFT_DATA_VERDICT`.
 const VERDICT: u32 = 0xffff_ff00;
 /// The name of any anonymous map. Its ID tells it from the others in a batch.
@@ -127,7 +127,7 @@ impl<'t> Indexed<'t> {
 /// The type by which `nft` prints the keys: `inet_proto . inet_service`, `ipv4_addr` or `ipv6_addr`.
 const fn key_type(value: Match) -> u32 {
     match value {
-        Match::Port(_) => 12 << 6 | 13,
+        Match::Port(_) => (12 << 6) + 13,
         Match::Daddr(IpAddr::V4(_)) => 7,
         Match::Daddr(IpAddr::V6(_)) => 8,
     }

@@ -126,7 +126,7 @@ async fn nothing_deleted_returns_and_nothing_created_is_lost() {
         world.run(2 * SETTLE).await;
         for host in [0, 1] {
             assert_eq!(
-                Vec::from_iter(world.agent(host).policies().await.into_keys()),
+                world.agent(host).policies().await.into_keys().collect::<Vec<_>>(),
                 ["guard", "new0", "new1"]
             );
         }

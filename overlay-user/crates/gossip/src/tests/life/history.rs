@@ -1,5 +1,7 @@
 //! Derives a history of faults and commands from a seed.
 
+#![expect(clippy::wildcard_enum_match_arm, reason = "each function handles some of the actions")]
+
 use std::{collections::BTreeSet, time::Duration};
 
 use overlay_common::hash::fnv1a;
@@ -275,7 +277,13 @@ impl History {
         else {
             return Ok(());
         };
-        self.power_off(host).await;
+        // Only a peer can tell a host which containers it has started since.
+        let has_peer = self.world.running().contains(&0) && connected(&self.world, 0).await.contains(&host);
+        if has_peer {
+            self.world.stop(host).await;
+        } else {
+            self.power_off(host).await;
+        }
         self.world.restore(host, &backup);
         self.oracle.knowledge.insert(host, known);
         self.start(host).await
@@ -317,7 +325,9 @@ impl History {
                 }
             }
             Action::RemoveContainer => {
-                drop(self.world.remove_container(host).await.map(|name| self.oracle.containers.remove(&name)))
+                if let Some(name) = self.world.remove_container(host).await {
+                    self.oracle.containers.remove(&name);
+                }
             }
             Action::CreateNetwork => drop(agent.change(objects::create_red).await),
             Action::DeleteNetwork => drop(agent.delete_network("red").await),
@@ -332,18 +342,21 @@ impl History {
                 );
                 self.world.run(2 * SETTLE).await;
             }
-            Action::Forget => self.forget_terminated(host).await,
+            Action::Forget => self.forget_unreachable(host).await,
             Action::RotateKey => drop(self.world.rotate_key(&connected(&self.world, 0).await).await),
             _ => {}
         }
         Ok(())
     }
 
-    async fn forget_terminated(&self, host: usize) {
+    async fn forget_unreachable(&mut self, host: usize) {
         for peer in self.world.agent(host).peers().await {
-            if self.hosts.iter().all(|other| self.world.nodes[*other].name != peer.name) {
-                self.world.agent(host).remove_node(&peer.name).await.expect("it is silent");
+            if peer.alive.is_visible() {
+                continue;
             }
+            self.world.agent(host).remove_node(&peer.name).await.expect("it is silent");
+            // Its containers count only while its agent runs, which joins again.
+            self.oracle.forgotten.insert(peer.name);
         }
     }
 }

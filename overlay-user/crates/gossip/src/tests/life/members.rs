@@ -208,3 +208,44 @@ async fn a_changed_key_setting_applies_and_an_unchanged_one_restores_nothing() {
     bootstrap::follow_configured_key(dir, Some(&other)).expect("applied");
     assert_eq!(world.token(0).key(), other.key());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_backup_does_not_rename_the_container_that_has_an_address_now() {
+    let (mut world, first) = cluster().await;
+    let (backup, ip) = (world.back_up(2), world.containers(2).await[&first]);
+    world.remove_container(2).await;
+    let second = world.add_container(2, "blue", Some(ip)).await.expect("added");
+    world.stop(2).await;
+    world.restore(2, &backup);
+    world.start(2).await.expect("starts");
+    assert_eq!(world.containers(2).await, [(second, ip)].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_have_removed_each_other_meet_again() {
+    let (world, container) = cluster().await;
+    world.move_to_side(2, 1);
+    world.run(SETTLE).await;
+    for (host, name) in [(0, "h2"), (2, "h0"), (2, "h1")] {
+        world.agent(host).remove_node(name).await.expect("it is silent");
+    }
+    world.pass(DAY).await;
+    world.heal().await;
+    assert!(world.containers(1).await.contains_key(&container));
+    assert_eq!(world.state(2, 1).await, Some(Alive::Up));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_that_has_left_gets_no_more_gossip() {
+    for leaves in [false, true] {
+        let mut world = World::new(2, None).await;
+        if leaves {
+            world.agent(0).leave().await;
+        }
+        world.power_off(0).await;
+        world.pass(DAY).await;
+        let before = world.net.lock().sent_bytes;
+        world.run(SETTLE).await;
+        assert_eq!(world.net.lock().sent_bytes == before, leaves);
+    }
+}

@@ -49,6 +49,8 @@ pub(super) struct Oracle {
     pub(super) containers: BTreeMap<String, Container>,
     /// The containers that have ended with their host.
     pub(super) dead: BTreeSet<String>,
+    /// The nodes that the operator has removed.
+    pub(super) forgotten: BTreeSet<String>,
     /// The hosts whose clock is wrong, or has not followed a wrong one yet.
     pub(super) untimed: BTreeSet<usize>,
     /// The edits that a node has reported, and those of them that were ambiguous.
@@ -112,6 +114,9 @@ impl Oracle {
         all.containers.retain(|name, _| self.containers.contains_key(name));
         for (name, Container { host, .. }) in &self.containers {
             let is_reachable = net.receiver(world.nodes[group[0]].ip, world.nodes[*host].ip).is_some();
+            if self.forgotten.contains(&world.nodes[*host].name) {
+                all.containers.remove(name);
+            }
             if group.contains(host) || is_reachable && all.containers.contains_key(name) {
                 all.containers.insert(name.clone(), net.now());
             }
