@@ -20,7 +20,7 @@ use super::{
     membership::{
         known::MAX_NODES,
         limits::Limits,
-        machine::Machine,
+        machine::{Machine, clock::MAX_SKEW},
         record::{Key, MAX_GONE, Meta, MetaKey, Mode, NodeRecord, Record, RemovedNode},
     },
     options::Options,
@@ -32,6 +32,8 @@ use super::{
 const MAX_SYNC_WAIT: Duration = Duration::from_secs(3);
 /// Minimum time that it waits if there are peers.
 const MIN_SYNC_WAIT: Duration = Duration::from_millis(800);
+/// A clock before 2020 has not been set.
+const EARLIEST_TIME: Duration = Duration::from_hours(50 * 365 * 24);
 /// Polling interval while it waits.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -90,12 +92,10 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
         bootstrap::expect_cluster(&options.state_dir).map_err(|error| state(io::Error::other(error)))?;
     }
     let saved = (store.generation(), store.own_node().map_or(0, |node| node.seq));
-    // The time gives a higher generation even to a node that has lost its state.
-    let unix_seconds = || host.time().wall.as_secs();
     // Peers remember each generation for a while, so a node that is rejected repeatedly reuses the same one.
     let mut is_old = store.is_refused();
     let mut generation =
-        if is_old { store.generation() } else { (store.generation() + 1).max(unix_seconds()) };
+        if is_old { store.generation() } else { next_generation(store.generation(), &**host) };
     let mut former = store.former(&options.node);
     let is_copy = other_host(options, &**host, &store.saved().into_iter().collect()).is_some();
     peers.extend(former.take_if(|_| is_copy).and_then(|_| store.disown()));
@@ -137,7 +137,7 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
                 store = Store::open(&options.state_dir).map_err(state)?;
             }
             _ if is_old => {
-                generation = (generation + 1).max(unix_seconds());
+                generation = next_generation(generation, &**host);
                 engine.shutdown().await;
                 store = Store::open(&options.state_dir).map_err(state)?;
                 store.set_refused(false);
@@ -186,6 +186,14 @@ async fn may_join(options: &Options, engine: &Gossiper) -> Result<(), JoinError>
 /// Checks the node limit. Peers would ignore a node beyond it.
 fn has_room(others: usize) -> Result<(), JoinError> {
     if others < MAX_NODES { Ok(()) } else { Err(JoinError::Full(others)) }
+}
+
+/// The time gives a higher generation even to a node that has lost its state. If the clock is behind, the ID at least gives
+/// another one than an earlier boot with the same state has had.
+fn next_generation(last: u64, host: &dyn Host) -> u64 {
+    let now = host.time().wall;
+    let is_behind = (now + MAX_SKEW).as_secs() < last.max(EARLIEST_TIME.as_secs());
+    (last + 1).max(now.as_secs()) + if is_behind { u64::from(host.id().to_bits() as u16) } else { 0 }
 }
 
 /// Whether a node is meant to start its cluster, rather than to find it.

@@ -16,6 +16,10 @@ use std::{env, ops::Range, thread};
 
 use self::world::Undone;
 
+fn is_full() -> bool {
+    env::var_os("OVERLAY_TEST_FULL").is_some()
+}
+
 /// The violation in the history of a seed.
 fn run(seed: u64, undone: Option<Undone>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
@@ -27,7 +31,7 @@ fn run(seed: u64, undone: Option<Undone>) -> Result<(), String> {
 
 /// `OVERLAY_TEST_SEEDS=FIRST..END` repeats or resumes a run.
 fn seeds() -> Range<u64> {
-    let default = if env::var_os("OVERLAY_TEST_FULL").is_some() { "0..1000" } else { "0..4" };
+    let default = if is_full() { "0..1000" } else { "0..4" };
     let text = env::var("OVERLAY_TEST_SEEDS").unwrap_or_else(|_| default.to_owned());
     let (first, end) = text.split_once("..").expect("FIRST..END");
     first.parse().expect("a number")..end.parse().expect("a number")
@@ -47,7 +51,8 @@ fn no_history_violates_a_guarantee() {
 
 #[test]
 fn each_undone_mechanism_violates_a_guarantee() {
-    for undone in [Undone::Ids, Undone::Relays, Undone::Clock] {
+    for undone in [Undone::Relays, Undone::Ids, Undone::Clock].into_iter().take(if is_full() { 3 } else { 1 })
+    {
         let violation = (0..200).find_map(|seed| run(seed, Some(undone)).err()).expect("a violation");
         println!("{undone:?}: {}", violation.lines().next().unwrap_or_default());
     }

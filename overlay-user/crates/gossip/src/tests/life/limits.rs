@@ -1,8 +1,9 @@
 //! Fixed histories that exceed the limits on what a node remembers.
 
-use std::{collections::VecDeque, env};
+use std::collections::VecDeque;
 
 use super::{
+    is_full,
     objects::{self, Object},
     world::{DAY, SETTLE, World},
 };
@@ -21,11 +22,10 @@ async fn usage(world: &World, host: usize) -> [usize; 3] {
 
 #[tokio::test(start_paused = true)]
 async fn replacing_nodes_and_containers_levels_off() {
-    if env::var_os("OVERLAY_TEST_FULL").is_none() {
-        return println!("skipped: filling every limit takes minutes; set OVERLAY_TEST_FULL=1");
-    }
+    // Only the traffic levels off before the limits are reached.
+    let (period, first_level) = if is_full() { (MAX_REMOVALS / 2, 0) } else { (1, 2) };
     let (mut world, mut hosts, mut samples) = (World::new(3, None).await, VecDeque::from([1, 2]), Vec::new());
-    for replaced in 1..=3 * MAX_REMOVALS {
+    for replaced in 1..=6 * period {
         let (old, new) = (hosts.pop_front().expect("two hosts"), world.join(hosts[0]).await);
         hosts.push_back(new);
         for _ in 0..25 {
@@ -42,12 +42,12 @@ async fn replacing_nodes_and_containers_levels_off() {
         }
         world.power_off(old).await;
         world.pass(DAY).await;
-        if replaced % (MAX_REMOVALS / 2) == 0 {
+        if replaced % period == 0 {
             samples.push(usage(&world, 0).await);
             println!("{replaced} nodes: memory, state files, traffic: {:?} bytes", samples.last());
         }
     }
-    for (index, last) in samples[5].into_iter().enumerate() {
+    for (index, last) in samples[5].into_iter().enumerate().skip(first_level) {
         assert!(last <= samples[2][index].max(samples[3][index]) * 5 / 4, "{samples:?}");
     }
 }
