@@ -115,7 +115,7 @@ const OF_HOSTS: [Fault; 6] = [
 #[rustfmt::skip]
 const OF_AGENTS: [Fault; 2] = [
     fault("way_blocked", "node h2 uses VXLAN port 8472, and this node 4789", ["h2: kill-agent; h2: start-agent [vxlan] port=8472", TO_DB, "h2: kill-agent; h2: start-agent"]),
-    fault("way_blocked", "its programs may be detached; start the agent", ["h2: kill-agent; h2: detach from_underlay", TO_DB, "h2: start-agent"]),
+    fault("node_dead", "no gossip arrives from it; start its agent", ["h2: kill-agent; h2: detach from_underlay", TO_DB, "h2: start-agent"]),
 ];
 
 #[rustfmt::skip]

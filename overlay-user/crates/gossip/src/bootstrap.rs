@@ -37,7 +37,7 @@ pub enum BootstrapError {
     },
     /// The host belongs to a different cluster.
     #[error(
-        "this host belongs to another cluster: {} lacks the token's key; leave that cluster with `overlay uninstall`, or start the agent without this token",
+        "this host belongs to another cluster: {} lacks the token's key; leave that cluster with `overlay uninstall`, or start the agent without this token; after a missed key rotation, run `overlay cluster key install` instead",
         path.display()
     )]
     OtherCluster {

@@ -98,7 +98,7 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
         if is_old { store.generation() } else { next_generation(store.generation(), &**host) };
     let mut former = store.former(&options.node);
     let is_copy = other_host(options, &**host, &store.saved().into_iter().collect()).is_some();
-    peers.extend(former.take_if(|_| is_copy).and_then(|_| store.disown()));
+    peers.extend(former.take_if(|_| is_copy).and_then(|_| store.disown(if is_old { 0 } else { saved.0 })));
     loop {
         let mut machine = machine(options, &store, &peers, generation, former.clone());
         machine.start(host.id(), host.time());
@@ -126,7 +126,7 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
         if former.take_if(|former| engine.is_name_in_use(&former.node)).is_some() {
             engine.shutdown().await;
             store = Store::open(&options.state_dir).map_err(state)?;
-            peers.extend(store.disown());
+            peers.extend(store.disown(0));
             continue;
         }
         match engine.other_generations().await.into_keys().next_back() {

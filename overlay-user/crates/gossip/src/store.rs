@@ -150,15 +150,15 @@ impl Store {
         self.is_refused = is_refused;
     }
 
-    /// Turns the saved records, which another host has published, into those of a dead peer. Any that the cluster has of
-    /// that peer replace them.
-    pub(super) fn disown(&mut self) -> Option<SavedPeer> {
-        let (name, records) = (self.name.take()?, reset_seq(self.saved.drain(..).collect()));
+    /// Turns the saved records, which another host has published, into those of a dead peer. `generation` is that of
+    /// the records, or 0 if this host has overwritten it.
+    pub(super) fn disown(&mut self, generation: u64) -> Option<SavedPeer> {
+        let (name, records) = (self.name.take()?, self.saved.drain(..).collect());
         tracing::warn!(
             node = name,
             "the state directory is a copy of another node's, which keeps its endpoints"
         );
-        Some(SavedPeer { name, generation: 0, records, silence: Silence { agent: VOUCH, host: VOUCH } })
+        Some(SavedPeer { name, generation, records, silence: Silence { agent: VOUCH, host: VOUCH } })
     }
 
     /// The last generation; 0 if the node never ran.

@@ -9,7 +9,7 @@ use overlay_gossip::{
     membership::{
         known::MAX_NODES,
         limits::Limits,
-        liveness::Alive,
+        liveness::{Alive, UPGRADE},
         machine::MAX_NODE_ENDPOINTS,
         record::{Key, Mode, Record},
         resolve::{Conflict, ConflictReason},
@@ -93,6 +93,8 @@ pub(super) async fn check(gossip: &Gossip) -> Vec<Check> {
         .then(|| format!("no node of the cluster replies; tried {}", list(seeds)));
     let no_peer = all_dead(&gossip.peers().await, gossip.address().port())
         .or_else(|| no_peer.map(|message| Problem::new(ProblemCode::NoPeer, message)));
+    let silences = gossip.silences().await;
+    let no_peer = no_peer.or_else(|| all_silent(&silences, gossip.address().port()));
     let own_token = seeds_only_self
         .then(|| format!("this host's join token names only {}, its own address", gossip.address()));
     let unknown_key = gossip.counters().unknown_key_last;
@@ -127,6 +129,17 @@ fn all_dead(nodes: &[Peer], port: u16) -> Option<Problem> {
     Some(problem.with_fix(format!(
         "start those hosts, or restore the path to their UDP and TCP port {port}; if their addresses have changed, run `overlay cluster join` with a new token; if {first} will not return, run `overlay node forget {first}`"
     )))
+}
+
+/// Reports that no other agent is heard, although some hosts reply. This node then misses every change.
+fn all_silent(silences: &BTreeMap<String, Duration>, port: u16) -> Option<Problem> {
+    // A single peer may just be restarting.
+    let timeout = if silences.len() > 1 { UPGRADE / 4 } else { UPGRADE };
+    (*silences.values().min()? > timeout).then(|| {
+        let names = list(silences.keys().map(|name| quoted(name)));
+        Problem::new(ProblemCode::NoPeer, format!("no gossip arrives from any other node: {names}"))
+            .with_fix(format!("start their agents, or open UDP port {port} between the hosts"))
+    })
 }
 
 /// Names the nodes that ignore the cluster's policies.
@@ -239,6 +252,17 @@ mod tests {
             route(&[refused("green", ConflictReason::Unroutable(why)), gone]).expect("a problem");
         assert!(message.ends_with("they overlap (and 1 more: overlay route list)"), "{message}");
         assert_eq!(fix, "give one another subnet, or delete the route: overlay route delete blue green");
+    }
+
+    #[test]
+    fn a_node_that_hears_no_other_agent_says_so() {
+        let is_reported = |seconds: &[u64]| {
+            let silences =
+                seconds.iter().map(|seconds| (format!("h{seconds}"), Duration::from_secs(*seconds)));
+            all_silent(&silences.collect(), 7950).is_some()
+        };
+        assert!(is_reported(&[31, 600]) && is_reported(&[121]));
+        assert!(!is_reported(&[30, 600]) && !is_reported(&[120]) && !is_reported(&[]));
     }
 
     #[test]

@@ -162,13 +162,22 @@ impl Liveness {
         self.unsettle();
     }
 
-    /// Records that another node still counts a silent one as a member.
-    pub(crate) fn vouch(&mut self, node: &str) {
-        if let Some(last) = self.peers.get_mut(node)
-            && std::mem::replace(&mut last.vouched_until, self.now + VOUCH) < self.now
-        {
-            self.unsettle();
-        }
+    /// Records whether another node still counts a silent one as a member. A node without any recent contact of its own takes
+    /// that for one, in case the other fails.
+    pub(crate) fn vouch(&mut self, node: &str, is_member: bool) {
+        let has_timed_out = self.silence(node).is_some_and(|silence| silence.host >= RECLAIM);
+        let Some(last) = self.peers.get_mut(node) else { return };
+        last.vouched_until = match (is_member, has_timed_out) {
+            (true, true) => self.now + RECLAIM,
+            (true, false) => self.now + VOUCH,
+            (false, _) => last.vouched_until.min(self.now + VOUCH),
+        };
+        self.unsettle();
+    }
+
+    /// Whether a node counts as a member only on the word of another.
+    pub(crate) fn is_vouched(&self, node: &str) -> bool {
+        self.peers.get(node).is_some_and(|last| last.vouched_until > self.now + VOUCH)
     }
 
     pub(crate) fn silence(&self, node: &str) -> Option<Silence> {
@@ -182,7 +191,13 @@ impl Liveness {
     #[cfg(test)]
     pub(crate) fn skip(&mut self, duration: Duration) {
         for last in self.peers.values_mut() {
-            for at in [&mut last.heartbeat, &mut last.reply, &mut last.vouched_until] {
+            if [VOUCH, RECLAIM]
+                .iter()
+                .any(|time| last.vouched_until.abs_diff(self.now + *time) < self.silence)
+            {
+                last.vouched_until += duration;
+            }
+            for at in [&mut last.heartbeat, &mut last.reply] {
                 if *at + self.silence >= self.now {
                     *at += duration;
                 }

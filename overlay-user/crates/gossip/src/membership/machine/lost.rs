@@ -50,7 +50,10 @@ impl Machine {
     fn is_resolved(&self, key: &Key, lost: &LostEdit) -> bool {
         let is_edited = |key: &Key| self.last_edit(key) > Some(lost.found);
         match &lost.cause {
-            Cause::Unmerged(_) => self.alive(&lost.node) == Alive::Up,
+            Cause::Unmerged(_) => {
+                lost.node == self.name
+                    || self.count >= lost.found + counts(MERGE_TIME) && self.alive(&lost.node) == Alive::Up
+            }
             Cause::Renamed(name) => is_edited(&Key::Policy(name.clone())),
             // Each node with containers restores the network.
             Cause::InUse(_) => self.last_edit(key) > Some(lost.found + counts(MERGE_TIME)),

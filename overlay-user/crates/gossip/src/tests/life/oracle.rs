@@ -114,7 +114,10 @@ impl Oracle {
         all.containers.retain(|name, _| self.containers.contains_key(name));
         for (name, Container { host, .. }) in &self.containers {
             let is_reachable = net.receiver(world.nodes[group[0]].ip, world.nodes[*host].ip).is_some();
-            if self.forgotten.contains(&world.nodes[*host].name) {
+            // An agent with another key is not absent, so nobody relays its records. It reports `wrong_key`.
+            let has_other_key =
+                world.nodes[*host].agent.is_some() && world.token(*host).key() != world.token(group[0]).key();
+            if has_other_key || self.forgotten.contains(&world.nodes[*host].name) {
                 all.containers.remove(name);
             }
             if group.contains(host) || is_reachable && all.containers.contains_key(name) {
@@ -200,7 +203,16 @@ impl Oracle {
         let is_reported = |edit: &Edit| {
             all().any(|(index, same)| same.content == edit.content && self.reported.contains(&index))
         };
-        match rivals.iter().find(|(_, edit)| edit.content != content && !is_reported(edit)) {
+        // A later edit stands for one with the same content, or from a node of the same name.
+        let is_repeated = |index: usize, edit: &Edit| {
+            all().any(|(later, other)| {
+                later > index && (other.content == edit.content || other.node == edit.node)
+            })
+        };
+        match rivals
+            .iter()
+            .find(|(index, edit)| edit.content != content && !is_repeated(*index, edit) && !is_reported(edit))
+        {
             Some(lost) => Err(format!("{object:?} is {content}, and nobody has reported {lost:?}")),
             None => Ok(()),
         }

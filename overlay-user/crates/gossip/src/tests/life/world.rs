@@ -99,7 +99,12 @@ impl World {
     }
 
     pub(super) fn accept(&self, host: usize, token: &JoinToken) {
-        bootstrap::accept(&self.nodes[host].dir, token).expect("the token is accepted");
+        let dir = &self.nodes[host].dir;
+        // A host that has forgotten the token's seeds needs the remedy in the error.
+        if matches!(bootstrap::accept(dir, token), Err(bootstrap::BootstrapError::OtherCluster { .. })) {
+            bootstrap::open_ring(dir).expect("a ring").install(token.key().clone()).expect("installed");
+        }
+        bootstrap::accept(dir, token).expect("the token is accepted");
     }
 
     fn address(&self, host: usize) -> SocketAddr {
