@@ -106,6 +106,7 @@ pub(super) async fn check(gossip: &Gossip) -> Vec<Check> {
         (ProblemCode::OwnToken, own_token),
         (ProblemCode::WrongKey, wrong_key),
         (ProblemCode::NameTaken, name_taken),
+        (ProblemCode::VtepTaken, shared_vtep(&gossip.peers().await)),
         (ProblemCode::GossipState, state_error),
         (ProblemCode::RecordLimit, over_limit),
         (ProblemCode::NodeWithoutPolicy, not_enforcing(gossip).await),
@@ -140,6 +141,20 @@ fn all_silent(silences: &BTreeMap<String, Duration>, port: u16) -> Option<Proble
         Problem::new(ProblemCode::NoPeer, format!("no gossip arrives from any other node: {names}"))
             .with_fix(format!("start their agents, or open UDP port {port} between the hosts"))
     })
+}
+
+/// Names two running nodes with the same VTEP address. Behind NAT, that is normal.
+fn shared_vtep(nodes: &[Peer]) -> Option<String> {
+    let mut owners = BTreeMap::new();
+    let running = nodes.iter().filter(|node| {
+        node.alive == Alive::Up && node.record.mode == Mode::Up && !node.record.nat.is_behind()
+    });
+    running.flat_map(|node| node.record.vteps.iter().map(|vtep| (vtep, &node.name))).find_map(
+        |(vtep, name)| {
+            let other = owners.insert(vtep, name)?;
+            Some(format!("the nodes {} and {} both have the address {vtep}", quoted(other), quoted(name)))
+        },
+    )
 }
 
 /// Names the nodes that ignore the cluster's policies.
@@ -224,7 +239,7 @@ fn endpoints(conflicts: &[(Conflict, Record)]) -> impl Iterator<Item = (&Endpoin
 #[cfg(test)]
 mod tests {
     use overlay_gossip::{
-        membership::record::{RouteRecord, Stamp},
+        membership::record::{NodeRecord, RouteRecord, Stamp},
         transport::Snapshot,
     };
     use overlay_model::cluster::{Route, RouteError};
@@ -263,6 +278,20 @@ mod tests {
         };
         assert!(is_reported(&[31, 600]) && is_reported(&[121]));
         assert!(!is_reported(&[30, 600]) && !is_reported(&[120]) && !is_reported(&[]));
+    }
+
+    #[test]
+    fn only_running_nodes_conflict_by_their_address() {
+        let node = |name: &str, alive| Peer {
+            name: name.to_owned(),
+            record: NodeRecord::new(vec![[10, 88, 0, 3].into()], "0.4.0"),
+            alive,
+            has_just_returned: false,
+            address: None,
+            rtt: None,
+        };
+        assert!(shared_vtep(&[node("h3", Alive::Up), node("h4", Alive::Up)]).is_some());
+        assert_eq!(shared_vtep(&[node("h3", Alive::Dead), node("h4", Alive::Up)]), None);
     }
 
     #[test]

@@ -197,7 +197,7 @@ pub enum MembershipError {
     },
     /// Every block is leased and has no address left for this node.
     #[error(
-        "network {0:?} has no address left for this node; use a larger subnet, or specify an address with --ip"
+        "network {0:?} has no address left for this node; add a subnet, specify an address with --ip, or free those of a dead node with `overlay node forget`"
     )]
     Exhausted(String),
     /// A block has been claimed and is waiting for competing claims.

@@ -205,6 +205,9 @@ problem_codes! {
     RecordLimit, "too_much", Degraded,
         "a node publishes more records than the limit, and the rest are ignored",
         "delete endpoints on that node";
+    VtepTaken, "vtep_taken", Degraded,
+        "two running nodes have the same VTEP address, so only one of them gets its traffic",
+        "give one of the hosts another address";
     EditLost, "edit_lost", Note,
         "an accepted edit has lost to one that did not know it, usually across a partition",
         "`overlay events` has the command that restores it; the note ends with the object's next edit, or after 7 days";
