@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader},
+    io::Read as _,
     net::TcpListener,
     process::Stdio,
     time::{Duration, Instant},
@@ -43,28 +43,34 @@ fn the_command_line_chooses_a_proxy_as_kubectl_does() -> Result<()> {
     let (host, own) = (&cluster.lab.hosts[0], addresses::node(0).v4.to_string());
     let kubeconfig = host.config().with_file_name("proxied");
     let cases = [
-        (&*own, "http://127.0.0.1:3128", "", true),
-        (&own, "127.0.0.1:3128", "example.org", true),
-        (&own, "http://127.0.0.1:3128", &own, false),
-        ("127.0.0.1", "http://127.0.0.1:3128", "", false),
+        (&*own, "http://127.0.0.1", "", true),
+        (&own, "127.0.0.1", "example.org", true),
+        (&own, "http://127.0.0.1", &own, false),
+        ("127.0.0.1", "http://127.0.0.1", "", false),
     ];
     for (server, proxy, exceptions, is_proxied) in cases {
-        let listener =
-            host.netns.enter(|| TcpListener::bind(("0.0.0.0", if is_proxied { 3128 } else { 6443 })))??;
+        let listener = host.netns.enter(|| TcpListener::bind(("0.0.0.0", 0)))??;
         listener.set_nonblocking(true)?;
+        // Nothing listens on the other port.
+        let port = listener.local_addr()?.port();
+        let [proxy_port, server_port] = if is_proxied { [port, 1] } else { [1, port] };
         let config = json!({
             "current-context": "lab",
-            "clusters": [{ "name": "lab", "cluster": { "server": format!("https://{server}:6443"), "insecure-skip-tls-verify": true } }],
+            "clusters": [{ "name": "lab", "cluster": { "server": format!("https://{server}:{server_port}"), "insecure-skip-tls-verify": true } }],
             "contexts": [{ "name": "lab", "context": { "cluster": "lab" } }],
         });
         fs::write(&kubeconfig, config.to_string())?;
         let mut command = host.overlay();
         command.args(["flows", "--kubernetes"]).env("KUBECONFIG", &kubeconfig).env_remove("no_proxy");
-        let mut client =
-            command.envs([("HTTPS_PROXY", proxy), ("NO_PROXY", exceptions)]).stderr(Stdio::null()).spawn()?;
-        let (stream, _) =
+        let mut client = command
+            .envs([("HTTPS_PROXY", &*format!("{proxy}:{proxy_port}")), ("NO_PROXY", exceptions)])
+            .stderr(Stdio::null())
+            .spawn()?;
+        let (mut stream, _) =
             until("a connection", TIMEOUT, || listener.accept().context(format!("{server} by {proxy}")))?;
-        assert_eq!(BufReader::new(stream).fill_buf()?.starts_with(b"CONNECT"), is_proxied);
+        let mut start = [0; 7];
+        stream.read_exact(&mut start)?;
+        assert_eq!(&start == b"CONNECT", is_proxied);
         client.kill()?;
         client.wait()?;
     }

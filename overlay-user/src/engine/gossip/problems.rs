@@ -128,7 +128,7 @@ fn all_dead(nodes: &[Peer], port: u16) -> Option<Problem> {
     let problem =
         Problem::new(ProblemCode::NoPeer, format!("every other node is dead or unreachable: {names}"));
     Some(problem.with_fix(format!(
-        "start those hosts, or restore the path to their UDP and TCP port {port}; if their addresses have changed, run `overlay cluster join` with a new token; if {first} will not return, run `overlay node forget {first}`"
+        "start those hosts, or restore the path to their UDP and TCP port {port}; if {first} will not return, run `overlay node forget {first}`; if their addresses have changed, run `overlay cluster join` with a new token"
     )))
 }
 
