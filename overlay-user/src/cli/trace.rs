@@ -21,7 +21,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use overlay_api::{
     client::Client,
-    types::{EndpointInfo, Problem, TraceReport, TraceStart, TracedPacket},
+    types::{EndpointInfo, Problem, Retransmitted, TraceReport, TraceStart, TracedPacket},
 };
 use overlay_bpf::{KernelDropped, KernelDrops};
 use overlay_common::header::protocol;
@@ -31,7 +31,7 @@ use overlay_host::{
     host_ports::Sockets,
     netlink::device_name,
     netns::{self, NamespaceFds},
-    traffic::is_assigned,
+    traffic::{is_assigned, loses_segments},
 };
 
 pub(super) use self::routing::unspecified;
@@ -330,7 +330,7 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
         let drops = recording.as_mut().map(KernelDrops::take).unwrap_or_default();
         let mut packets = own.as_mut().map(|own| own.packets(&drops)).unwrap_or_default();
         for (namespace, inspector) in &mut containers {
-            packets.extend(namespace.enter(|| Ok(inspector.packets(&drops)))?);
+            packets.extend(namespace.enter(|| Ok(test_return_path(inspector.packets(&drops), &start)))?);
         }
         packets.truncate(MAX_PACKETS);
         let report = serde_json::to_string(&TraceReport {
@@ -341,6 +341,18 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
         writeln!(io::stdout(), "{report}")?;
     }
     Ok(String::new())
+}
+
+/// Repeats the first echo reply as a TCP segment from the trace's port, because a firewall may drop only large pings.
+fn test_return_path(mut packets: Vec<TracedPacket>, start: &TraceStart) -> Vec<TracedPacket> {
+    if let (protocol::ICMP, Some(port)) = (start.protocol, start.port)
+        && let Some(reply) = packets.iter_mut().find(|packet| packet.is_reply)
+        // The identifier of a full-size ping is its length.
+        && loses_segments(port, reply.client, reply.client.port()).unwrap_or(false)
+    {
+        reply.retransmits = Some(Retransmitted::Data);
+    }
+    packets
 }
 
 async fn start_in(

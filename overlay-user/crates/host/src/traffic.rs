@@ -34,6 +34,7 @@ pub use self::{
     arp::arp_replies,
     echo::loses_fragments,
     repeat::Losses,
+    segment::loses_segments,
     size::{BlackHole, FullSize},
 };
 

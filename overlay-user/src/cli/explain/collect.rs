@@ -61,12 +61,12 @@ pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path
             evidence.pings = full_size(Probe::Echo).await;
         }
         if let (Some(hole), Some(server)) = (evidence.lost_pings(), evidence.server(path)) {
-            // The identifier of these pings is their length. A traced reply was lost on the path back.
-            let start = trace_start(Probe::Echo, [hole.mtu; 2]);
+            // The identifier of these pings is their length. The server's node repeats a reply with TCP.
+            let start = TraceStart { port: path.probe.port(), ..trace_start(Probe::Echo, [hole.mtu; 2]) };
             let traces = Traces::start(agents, &start, &[], &[server]).await;
             full_size(Probe::Echo).await;
-            let has_reply = traces.report(true).await.packets.iter().any(|packet| packet.is_reply);
-            evidence.is_ping_loss_fatal = has_reply || path.probe == Probe::Echo;
+            let is_lost = traces.report(true).await.packets.iter().any(|reply| reply.retransmits.is_some());
+            evidence.is_ping_loss_fatal = is_lost || path.probe == Probe::Echo;
         }
         if let Prober::Local(interface, _) = client {
             local::examine(path, interface, &mut evidence);

@@ -64,8 +64,11 @@ fn explain_blames_no_ignored_ping_and_opens_a_firewall_only_for_its_probe() {
 #[test]
 fn explain_passes_a_container_that_drops_only_large_pings() {
     let (mut fleet, _db) = lab("noping");
-    apply(&mut fleet, "db: iptables -A INPUT -p icmp -m length --length 1401:65535 -j DROP");
-    expect(&fleet, TO_DB, "reached", r#""detail":"large pings get no reply""#);
+    for chain in ["db: iptables -A INPUT", "web: iptables -A INPUT", "db: iptables -A OUTPUT"] {
+        apply(&mut fleet, "db: iptables -F; web: iptables -F");
+        apply(&mut fleet, &format!("{chain} -p icmp -m length --length 1401:65535 -j DROP"));
+        expect(&fleet, TO_DB, "reached", r#""detail":"large pings get no reply""#);
+    }
     ask(&fleet, "web db", "large_packets_lost", "more than 1400 bytes");
 }
 

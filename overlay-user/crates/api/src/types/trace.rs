@@ -25,7 +25,8 @@ pub struct TraceStart {
     /// The first and the last of the client's ports or echo identifiers.
     #[serde(default)]
     pub client_ports: [u16; 2],
-    /// Report only the requests that reach the host at this port, and their replies.
+    /// Report only the requests that reach the host at this port, and their replies. With ICMP, an endpoint repeats its echo
+    /// reply as a TCP segment from this port, with the identifier as its length; `retransmits` reports its loss.
     #[serde(default)]
     pub port: Option<u16>,
     /// The IDs of local endpoints whose namespaces are traced too.

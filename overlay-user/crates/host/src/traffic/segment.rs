@@ -20,8 +20,8 @@ use super::{
 /// The MSS of a server that announces none.
 const DEFAULT_MSS: u16 = 536;
 
-pub(super) fn full_size(server: SocketAddr) -> io::Result<FullSize> {
-    let to = server.ip();
+/// A raw socket that is connected to an address, and the length of the headers of its segments.
+fn raw_socket(to: IpAddr) -> io::Result<(UdpSocket, u16)> {
     let family = if to.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let raw =
         UdpSocket::from(socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::TCP))?);
@@ -29,6 +29,31 @@ pub(super) fn full_size(server: SocketAddr) -> io::Result<FullSize> {
     // The socket also gets the segments of other connections to that server.
     sockopt::set_socket_recv_buffer_size_force(&raw, TAP_BUFFER)?;
     raw.connect((to, 0))?;
+    Ok((raw, headers))
+}
+
+/// Whether segments of `length` bytes from a server's port to a client are lost, while small ones arrive. They
+/// belong to no connection, so the client's kernel replies with an RST (RFC 9293 section 3.10.7.1).
+pub fn loses_segments(port: u16, client: SocketAddr, length: u16) -> io::Result<bool> {
+    let to = client.ip();
+    let (raw, headers) = raw_socket(to)?;
+    let arrives = |length: u16| {
+        // The RST has the next sequence number, which tells the sizes apart.
+        let peer = TcpHeader::new(client.port(), port, length.into(), 0);
+        let data = length.min(known_mtu(&raw, to)?).saturating_sub(headers);
+        let segment = old_segment(&peer, [raw.local_addr()?.ip(), to], data)?;
+        let is_reset = |packet: &[u8]| {
+            TcpHeader::from_slice(transport(packet, to))
+                .is_ok_and(|(reply, _)| reply.rst && reply.sequence_number == peer.sequence_number + 1)
+        };
+        io::Result::Ok(exchange(&raw, (to, 0).into(), &segment, size::MIN_TIMEOUT, is_reset).is_ok())
+    };
+    Ok(arrives(headers + 1)? && !arrives(length)? && !arrives(length)? && arrives(headers + 2)?)
+}
+
+pub(super) fn full_size(server: SocketAddr) -> io::Result<FullSize> {
+    let to = server.ip();
+    let (raw, headers) = raw_socket(to)?;
     let stream = TcpStream::connect_timeout(&server, TIMEOUT)?;
     let client = stream.local_addr()?;
     let without_data = |packet: &[u8]| {
