@@ -68,7 +68,7 @@ fn stacks_reach_only_themselves_and_the_proxy() -> Result<()> {
 fn remedy(lab: &DockerLab, job: &Container, proxy: &Container) -> Result<()> {
     let (manager, node) = (lab.manager()?, lab.engine(1)?.address.to_string());
     lab.service_update("blog_app", &["--label-add", "overlay.publish=9001:80"])?;
-    let script = "\"$0\" explain \"$@\" 2>&1 || true";
+    let script = "\"$0\" explain \"$@\" 2>&1; [ $? = 1 ]";
     let explain = |port| manager.run(&["sh", "-c", script, &binary()?, &job.id[..12], &node, port]);
     let remedy = until("it names the policy", CONVERGE_TIMEOUT, || {
         let printed = explain("9001")?;
