@@ -104,3 +104,22 @@ fn a_new_token_brings_back_a_node_that_has_missed_a_key_rotation() -> Result<()>
     assert_eq!(ok(&fleet.lab.hosts[1], "cluster key list")[0]["id"], ids[1]);
     Ok(())
 }
+
+#[test]
+fn an_agent_that_has_left_blames_no_path() -> Result<()> {
+    let mut fleet = site("left");
+    let codes = || fleet.status(1).problems.into_iter().map(|problem| problem.code).collect::<Vec<_>>();
+    ok(&fleet.lab.hosts[1], "cluster leave");
+    wait_for("it has a problem", 2 * TIMEOUT, || !codes().is_empty());
+    assert_eq!(codes(), ["node_left"]);
+    // The probes find a blocked path in this time.
+    let began = Instant::now();
+    while full() && began.elapsed() < 2 * TIMEOUT {
+        assert_eq!(codes(), ["node_left"]);
+        thread::sleep(Duration::from_millis(500));
+    }
+    fleet.lab.hosts[1].restart_agent()?;
+    wait_reaches(&fleet, "web", "db");
+    crate::site::wait_healthy(&fleet);
+    Ok(())
+}

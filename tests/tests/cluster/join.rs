@@ -68,9 +68,10 @@ fn clusters_with_different_keys_do_not_merge() {
     for host in 0..4 {
         assert_eq!(fleet.node_names(host), sides[host / 2], "on {}", fleet.name(host));
     }
-    wait_for("wrong_key is reported", JOIN_TIMEOUT, || {
-        fleet.status(0).problems.iter().any(|problem| problem.code == "wrong_key")
+    wait_for("the other cluster is noted", JOIN_TIMEOUT, || {
+        fleet.status(0).notes.iter().any(|note| note.code == "foreign_gossip")
     });
+    assert_eq!(fleet.status(0).problems, [], "a host that has never been a member degrades no node");
 
     let last = one.len() - 1;
     let other = if one.ends_with('A') { "B" } else { "A" };

@@ -210,6 +210,12 @@ impl Gossiper {
 
     /// Saves pending changes, then publishes them. A failed save is logged and retried.
     pub(super) async fn flush(&mut self) {
+        for node in self.machine.take_evicted_removals() {
+            tracing::warn!(
+                node,
+                "the list of removed nodes is full, and drops this one; if a node that has missed its removal brings it back, run `overlay node forget` again"
+            );
+        }
         let changes = self.machine.take_changes();
         if !changes.is_empty() || self.fault.is_some() {
             match self.store.save_changes(&changes, self.machine.edits(), self.machine.own()) {

@@ -145,6 +145,9 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
             }
             Some(_) | None => {
                 engine.store.rename(&options.node);
+                if let Some(RemovedNode { node, generation }) = &former {
+                    let _clock_is_exhausted = engine.machine.record_removal(node, *generation);
+                }
                 // Before the first flush, so that no peer withdraws these endpoints.
                 engine.recover(saved).await;
                 engine.flush().await;
@@ -209,7 +212,7 @@ fn other_host(options: &Options, host: &dyn Host, records: &BTreeMap<Key, Record
     else {
         return None;
     };
-    let other = Silent::new(&options.node, node, Some(*member), options.vteps.clone());
+    let other = Silent::new(&options.node, node, Some(member), options.vteps.clone());
     (other.id != host.id() && node.vteps != options.vteps && node.mode != Mode::Leaving).then_some(other)
 }
 

@@ -35,11 +35,11 @@ const MAX_CONCURRENT: usize = 64;
 
 impl Silent {
     /// A node that only its own programs can prove to be up.
-    pub(crate) fn new(name: &str, node: &NodeRecord, member: Option<Member>, from: Vec<IpAddr>) -> Self {
+    pub(crate) fn new(name: &str, node: &NodeRecord, member: Option<&Member>, from: Vec<IpAddr>) -> Self {
         let port = node.vxlan_port.unwrap_or(VXLAN_PORT);
         Self {
             name: name.to_owned(),
-            id: NodeId::from_bits(member.unwrap_or_default().id),
+            id: NodeId::from_bits(member.map_or(0, |member| member.id)),
             vteps: node
                 .vteps
                 .iter()

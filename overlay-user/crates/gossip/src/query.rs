@@ -136,6 +136,25 @@ impl Gossip {
         self.with_engine(|engine| engine.machine.lost_edits()).await
     }
 
+    /// The least number of lost edits that exceed the limit of `lost_edits`.
+    pub async fn unlisted_lost_edits(&self) -> usize {
+        self.with_engine(|engine| engine.machine.unlisted_lost_edits()).await
+    }
+
+    /// Whether this node has left the cluster.
+    pub async fn has_left(&self) -> bool {
+        self.with_engine(|engine| engine.machine.has_left(engine.machine.name())).await
+    }
+
+    /// Whether an address is that of a seed, or of a current or former member.
+    pub async fn knows_host(&self, ip: IpAddr) -> bool {
+        let engine = self.engine.lock().await;
+        let former = self.seeds.iter().chain(&engine.saved_seeds).chain(engine.left()).copied();
+        let current =
+            engine.targets().flat_map(|peer| [Some(peer.listens), peer.public(), engine.address(peer.name)]);
+        former.chain(current.flatten()).any(|address| address.ip() == ip)
+    }
+
     /// The time since each peer's last heartbeat.
     pub async fn silences(&self) -> BTreeMap<String, Duration> {
         self.with_engine(Gossiper::silences).await

@@ -135,7 +135,9 @@ impl UnderlayManager {
         health: &mut Health,
     ) {
         let Some(underlay) = state.underlay() else { return };
-        let targets = targets(underlay, state, engine).await;
+        // No peer replies to a node that has left.
+        let has_left = health.problem(ProblemCode::NodeLeft).is_some();
+        let targets = if has_left { BTreeMap::new() } else { targets(underlay, state, engine).await };
         health.update(ProblemCode::ChecksumOffload, self.checksum_problem(&targets));
         health.update(ProblemCode::PacketLoss, self.loss_problem(&targets));
         health.update(ProblemCode::InputBlocked, self.input_problem(&targets));
@@ -157,7 +159,7 @@ impl UnderlayManager {
             (state.probed_address(node).unwrap_or_else(|| node.vteps.first()), node.name.as_str())
         }));
         // WireGuard traverses NAT, and has its own check for unreachable peers.
-        if blocked.is_empty() || state.encrypts_all() {
+        if blocked.is_empty() || has_left || state.encrypts_all() {
             health.clear(ProblemCode::PathBlocked);
         } else {
             health.report(self.blocked_problem(&blocked, state, engine).await);

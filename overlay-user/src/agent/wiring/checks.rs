@@ -34,12 +34,12 @@ impl Part for Checks {
     }
 
     async fn audit(&self, agent: &mut Agent) {
+        agent.check_engine().await;
         self.sync(agent).await;
         agent.underlay.check_routes(&agent.state, &*agent.host, &mut agent.health);
         agent.check_device_conflicts();
         agent.check_connections();
         agent.remove_rule_hits();
-        agent.check_engine().await;
         agent.health.save_history();
     }
 }

@@ -27,6 +27,10 @@ fn as_problem(report: &types::Problem) -> Option<Problem> {
     (code.severity() != Severity::Note).then(|| Problem::new(code, &report.message).with_fix(&report.fix))
 }
 
+fn is_note(problem: &Problem) -> bool {
+    problem.code.severity() == Severity::Note
+}
+
 impl Agent {
     /// The status, without the engine's own section.
     pub(in crate::agent) fn status(&mut self) -> ApiResult<Status> {
@@ -42,6 +46,7 @@ impl Agent {
             .chain(state.direct_notes())
             .chain(state.policy_notes())
             .chain(self.health.lost_edits())
+            .chain(self.health.problems().iter().filter(|problem| is_note(problem)).cloned())
             .chain(dns::notes(state, self.endpoints.bindings()))
             .chain(self.dns.redirects.failure.clone())
             .chain(self.label_ports.iter().cloned())
@@ -117,7 +122,7 @@ impl Agent {
         let mut problems = self.state.problems();
         problems.extend(self.engine.problems());
         problems.extend(losses(&self.state_dir));
-        problems.extend_from_slice(self.health.problems());
+        problems.extend(self.health.problems().iter().filter(|problem| !is_note(problem)).cloned());
         problems.extend(self.health.notes().iter().filter_map(as_problem));
         problems.extend(self.reconciler.error().map(|error| Problem::new(ProblemCode::Datapath, error)));
         problems.extend(

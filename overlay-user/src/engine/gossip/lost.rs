@@ -10,7 +10,7 @@ pub(super) fn problem((key, lost): (Key, LostEdit)) -> Problem {
     let outcome = match &lost.cause {
         Cause::Later(node) => format!("has lost to a later one on node {}", quoted(node)),
         Cause::Unmerged(node) => {
-            format!("has lost to a later one on node {}, until its own node returns", quoted(node))
+            format!("has lost to a later one on node {}, and its own node has not merged it", quoted(node))
         }
         Cause::Renamed(name) => {
             format!("applies as policy {}, because another was added under its name", quoted(name))
@@ -27,4 +27,12 @@ pub(super) fn problem((key, lost): (Key, LostEdit)) -> Problem {
             format!("to restore it: {}", lost.command)
         }
     })
+}
+
+/// Reports the lost edits that exceed the limit.
+pub(super) fn unlisted(count: usize) -> Option<Problem> {
+    let message =
+        format!("too many edits have lost a conflict to name them all; at least {count} are not listed");
+    let fix = "compare the networks, services, routes, published ports and policies with those that you want";
+    (count > 0).then(|| Problem::new(ProblemCode::EditLost, message).with_fix(fix))
 }

@@ -121,7 +121,8 @@ impl Membership for GossipEngine {
     }
 
     async fn lost_edits(&self) -> Vec<Problem> {
-        self.gossip.lost_edits().await.into_iter().map(lost::problem).collect()
+        let unlisted = lost::unlisted(self.gossip.unlisted_lost_edits().await);
+        self.gossip.lost_edits().await.into_iter().map(lost::problem).chain(unlisted).collect()
     }
 
     async fn status(&self) -> GossipStatus {

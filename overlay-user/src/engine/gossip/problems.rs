@@ -97,14 +97,24 @@ pub(super) async fn check(gossip: &Gossip) -> Vec<Check> {
     let no_peer = no_peer.or_else(|| all_silent(&silences, gossip.address().port()));
     let own_token = seeds_only_self
         .then(|| format!("this host's join token names only {}, its own address", gossip.address()));
-    let unknown_key = gossip.counters().unknown_key_last;
-    let wrong_key = unknown_key
-        .filter(|last| last.at.elapsed().is_ok_and(|since| since < WRONG_KEY_TIMEOUT))
-        .map(|last| format!("{} gossips with a key that this node lacks", last.from));
+    let (mut wrong_key, mut foreign) = (None, None);
+    if let Some(last) = gossip.counters().unknown_key_last
+        && last.at.elapsed().is_ok_and(|since| since < WRONG_KEY_TIMEOUT)
+    {
+        // Another cluster keeps trying the address of its dead node, and anyone can send such a datagram.
+        let finding = if gossip.knows_host(last.from.ip()).await { &mut wrong_key } else { &mut foreign };
+        *finding = Some(format!("{} gossips with a key that this node lacks", last.from));
+    }
+    let left = gossip
+        .has_left()
+        .await
+        .then(|| "this node has left the cluster, whose nodes drop its traffic".to_owned());
     let checks = [
         (ProblemCode::MassDeletion, mass_deletion),
         (ProblemCode::OwnToken, own_token),
         (ProblemCode::WrongKey, wrong_key),
+        (ProblemCode::ForeignGossip, foreign),
+        (ProblemCode::NodeLeft, left),
         (ProblemCode::NameTaken, name_taken),
         (ProblemCode::VtepTaken, shared_vtep(&gossip.peers().await)),
         (ProblemCode::GossipState, state_error),

@@ -106,9 +106,9 @@ impl Known {
     }
 
     /// A node's ID and clock; `None` for the versions before 0.4.0.
-    pub(crate) fn member(&self, node: &str) -> Option<Member> {
+    pub(crate) fn member(&self, node: &str) -> Option<&Member> {
         let record = self.record_sets.get(node)?.records().get(&Key::Meta(MetaKey::Member))?;
-        if let Record::Meta(Meta::Member(member)) = record { Some(*member) } else { None }
+        if let Record::Meta(Meta::Member(member)) = record { Some(member) } else { None }
     }
 
     /// The removed nodes, each with its last invalid generation.

@@ -92,6 +92,7 @@ pub struct Machine {
     scanned: Duration,
     /// When this node last reported a lost edit.
     reported: Duration,
+    evicted_removals: Vec<String>,
     /// Fault injection: lets a deleted network reappear.
     #[cfg(feature = "broken")]
     is_broken: bool,
@@ -126,6 +127,7 @@ impl Machine {
             prepared: BTreeMap::new(),
             scanned: Duration::ZERO,
             reported: Duration::ZERO,
+            evicted_removals: Vec::new(),
             #[cfg(feature = "broken")]
             is_broken: false,
         };

@@ -28,6 +28,7 @@ use overlay_model::cluster::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(crate) use self::meta::Unlisted;
 pub use self::{
     endpoint::EndpointRecord,
     history::History,

@@ -10,7 +10,7 @@ use super::{
 /// The replicas of one object, by publishing node.
 pub(super) type Replicas<R> = BTreeMap<Arc<str>, R>;
 
-/// What is known about the earlier edits of one kind of object.
+/// The lineages and checkpoints of one kind of object. They record which edits were replaced or deleted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Past {
     pub(super) lineages: BTreeMap<Key, Replicas<Lineage>>,

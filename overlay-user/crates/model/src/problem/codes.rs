@@ -194,7 +194,7 @@ problem_codes! {
         "the join token names only this host's own address",
         "run `overlay uninstall` here and where the token was made; then run `overlay cluster init --seed ADDRESS` there, with an address that all hosts reach";
     WrongKey, "wrong_key", Degraded,
-        "a host sends gossip with a key that this node does not have",
+        "a seed, or a current or former member, sends gossip with a key that this node does not have",
         "on the host with the outdated key, run `overlay cluster join` with the output of `overlay cluster token` on another node, or `overlay cluster key install` with that token and then `overlay cluster key use`";
     NameTaken, "name_taken", Degraded,
         "two nodes have the same name",
@@ -289,9 +289,15 @@ problem_codes! {
         "a change has waited for more than 10 s, and is not in effect on this node yet",
         "fix the node's other problems, and check that the host has CPU time to spare";
     StateLost, "state_lost", Degraded,
-        "a state file and its backup were both missing or corrupt",
+        "a state file and its backup were both missing, corrupt or outdated",
         "restore the file from a backup of the state directory, and restart the agent";
     TaskFailed, "task_failed", Degraded,
         "a background task of the agent has failed within the last minute, and was restarted",
         "see the agent's log for the cause; restart the agent if it lasts";
+    ForeignGossip, "foreign_gossip", Note,
+        "an unknown host sends gossip with a key that this node does not have",
+        "if that host should be a member, run `overlay cluster join` there with the output of `overlay cluster token` here; otherwise this host may have the address of another cluster's former node, which is harmless";
+    NodeLeft, "node_left", Degraded,
+        "the agent still runs after `overlay cluster leave`",
+        "stop the agent, or restart it to join again";
 }

@@ -30,6 +30,10 @@ impl Machine {
 
     /// Publishes a record that has a new stamp.
     pub(super) fn publish_edit<R: Editable>(&mut self, id: &R::Id, record: &R) {
+        self.publish_edit_of_run(id, record, self.known.member(&self.name).map_or(0, |own| own.run));
+    }
+
+    pub(super) fn publish_edit_of_run<R: Editable>(&mut self, id: &R::Id, record: &R, run: u64) {
         let (table, stamp) = (R::table(self.known.index()), record.stamp().clone());
         let previous = table.latest(id);
         let inherited = previous.and_then(|previous| table.lineage(id, previous));
@@ -38,13 +42,14 @@ impl Machine {
             (None, Some(previous)) => History::through(previous.stamp()),
             (None, None) => History::since(0),
         };
-        knew.add(&stamp.node, stamp.count);
+        knew.add(&History::author(&stamp.node, run), stamp.count);
         let (created, settings) = match (previous.filter(|previous| previous.value().is_some()), inherited) {
             (Some(_), Some(lineage)) => (lineage.created.clone(), lineage.settings.clone()),
             (Some(previous), None) => (previous.stamp().clone(), BTreeMap::new()),
             (None, _) => (stamp.clone(), BTreeMap::new()),
         };
-        let (key, lineage) = (R::key(id), Lineage { stamp, created, knew, settings, deleted_with: None });
+        let key = R::key(id);
+        let lineage = Lineage { stamp, created, run, is_undo: false, knew, settings, deleted_with: None };
         self.publish(MetaKey::lineage(&key), Some(Record::Meta(Meta::Lineage(lineage))));
         self.publish(key, Some(record.record()));
     }

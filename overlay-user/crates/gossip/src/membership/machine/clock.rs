@@ -32,7 +32,8 @@ impl Machine {
     pub(crate) fn start(&mut self, id: NodeId, time: Time) {
         let lead = Duration::from_millis(self.known.member(&self.name).map_or(0, |saved| saved.lead_ms));
         (self.time, self.count) = (time, self.count.max(counts(time.wall + lead)));
-        self.announce_member(id.to_bits());
+        let (run, earlier_runs) = (self.generation, self.earlier_runs());
+        self.announce_member(|own| Member { id: id.to_bits(), run, earlier_runs, ..own });
     }
 
     /// Advances the count.
@@ -49,7 +50,7 @@ impl Machine {
         if let Some(own) = self.known.member(&self.name)
             && (own.lead_ms.abs_diff(self.lead_ms()) > counts(MAX_SKEW) || has_other_peers && own.lead_ms > 0)
         {
-            self.announce_member(own.id);
+            self.announce_member(|own| own);
         }
     }
 
@@ -59,8 +60,10 @@ impl Machine {
         if lead > counts(MAX_SKEW) { lead } else { 0 }
     }
 
-    fn announce_member(&mut self, id: u32) {
-        let member = Member { id, count: self.count, lead_ms: self.lead_ms() };
+    /// Publishes this node's `Member` record with the current clock.
+    pub(super) fn announce_member(&mut self, change: impl FnOnce(Member) -> Member) {
+        let own = self.known.member(&self.name).cloned().unwrap_or_default();
+        let member = Member { count: self.count, lead_ms: self.lead_ms(), ..change(own) };
         self.publish(Key::Meta(MetaKey::Member), Some(Record::Meta(Meta::Member(member))));
     }
 }

@@ -56,7 +56,7 @@ impl Machine {
                 seen.add_listed(&History::through(stamp), MAX_AUTHORS);
             }
             if let Some(lineage) = lineage {
-                seen.add_listed(&lineage.knew, MAX_AUTHORS);
+                seen.add_listed(&lineage.knew.by_node(), MAX_AUTHORS);
             }
         }
         Some(seen)

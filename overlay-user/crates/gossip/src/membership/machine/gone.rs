@@ -1,5 +1,7 @@
 //! Removed nodes: those that have left, were renamed, or have expired, and those that an operator has removed.
 
+use std::collections::BTreeSet;
+
 use overlay_model::cluster::error::MembershipError;
 
 use super::Machine;
@@ -8,6 +10,7 @@ use crate::membership::{
     liveness::{Alive, EXPIRY},
     record::{Key, MAX_GONE, Mode, NodeRecord, Record, Removal, RemovedNode},
     replicas::Replicated as _,
+    replicate::MAX_REMOVALS,
 };
 
 impl Machine {
@@ -27,6 +30,7 @@ impl Machine {
         if self.alive(name) == Alive::Up {
             return Err(MembershipError::NodeUp(name.to_owned()));
         }
+        // Versions before 0.4.0 read only this list.
         self.set_node(|node| {
             let mut gone = node.gone;
             gone.retain(|former| former.node != name);
@@ -37,10 +41,18 @@ impl Machine {
         self.record_removal(name, generation)
     }
 
+    /// Takes the names of the removed nodes that this node's removals have evicted from the cluster's list.
+    pub(crate) fn take_evicted_removals(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.evicted_removals)
+    }
+
     /// Removes a node in a way that outlasts this one, because a node that is away now may bring its records back.
-    fn record_removal(&mut self, name: &str, generation: u64) -> Result<(), MembershipError> {
+    pub(crate) fn record_removal(&mut self, name: &str, generation: u64) -> Result<(), MembershipError> {
         let removal = Removal { stamp: self.stamp()?, generation };
         self.publish(Removal::key(&name.to_owned()), Some(removal.record()));
+        let all = self.known.index().removals.entries().map(|(node, removal, _)| (&removal.stamp, node));
+        let evicted = all.collect::<BTreeSet<_>>().into_iter().nth_back(MAX_REMOVALS);
+        self.evicted_removals.extend(evicted.map(|(_, node)| node.clone()));
         self.forget_gone();
         Ok(())
     }

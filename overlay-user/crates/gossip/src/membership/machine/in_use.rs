@@ -69,6 +69,7 @@ impl Machine {
             return;
         }
         let mut in_use = InUse { used, version, ..mem::take(&mut self.in_use) };
+        let first = self.changes.len();
         for (name, kept) in &in_use.networks {
             self.undo_renumbering(name, kept, &in_use.ended);
         }
@@ -82,6 +83,7 @@ impl Machine {
         self.keep(&mut in_use.services, &in_use.used, &deleted);
         self.keep(&mut in_use.ports, &in_use.used, &deleted);
         self.keep(&mut in_use.routes, &in_use.used, &deleted);
+        self.amend_lineages(first, |lineage| lineage.is_undo = true);
         for (name, NetworkRecord { stamp, .. }) in deleted {
             let Some(restored) = in_use.networks.get(&name) else { continue };
             if let Some(command) = restored.deleted(stamp.clone()).command(&name, restored.value()) {

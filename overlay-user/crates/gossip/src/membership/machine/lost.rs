@@ -10,8 +10,8 @@ use crate::membership::{
     known::RecordSet,
     liveness::Alive,
     record::{
-        Cause, Key, Lineage, LostEdit, MAX_META_BYTES, Meta, MetaKey, NetworkRecord, PolicyRecord,
-        PublishedRecord, Record, RevocationRecord, RouteRecord, ServiceRecord, Stamp,
+        Cause, History, Key, Lineage, LostEdit, MAX_META_BYTES, Member, Meta, MetaKey, NetworkRecord,
+        PolicyRecord, PublishedRecord, Record, RevocationRecord, RouteRecord, ServiceRecord, Stamp, Unlisted,
     },
     replicas::Replicated,
 };
@@ -21,7 +21,7 @@ pub(crate) const REPORT_TIME: Duration = Duration::from_hours(7 * 24);
 const MIN_REPORT_TIME: Duration = Duration::from_hours(1);
 /// The time in which the nodes merge their updates after a partition.
 const MERGE_TIME: Duration = Duration::from_secs(20);
-/// Maximum number of reports per node. Those of the latest edits are kept.
+/// Maximum number of reports per node. Those of the latest edits are kept, and the others are counted.
 pub(crate) const MAX_REPORTS: usize = 256;
 
 /// The reports in a node's records, with the count of the edit and its object, earliest first.
@@ -41,27 +41,35 @@ impl Machine {
             matches!(lost.cause, Cause::Unmerged(_)) && self.count < lost.found + counts(MERGE_TIME)
         };
         let all = self.known.record_sets().flat_map(|(_, set)| reports(set));
-        let current = all.filter(|(_, key, lost)| !is_merging(lost) && !self.is_resolved(key, lost));
+        let current =
+            all.filter(|(count, key, lost)| !is_merging(lost) && !self.is_resolved(*count, key, lost));
         let distinct: BTreeMap<_, _> = current.map(|(count, key, lost)| ((count, key), lost)).collect();
         distinct.into_iter().map(|((_, key), lost)| (key.clone(), lost.clone())).collect()
     }
 
-    /// Whether a report is no longer needed.
-    fn is_resolved(&self, key: &Key, lost: &LostEdit) -> bool {
+    /// The least number of lost edits that `lost_edits` lacks. Several nodes may have counted the same ones.
+    pub(crate) fn unlisted_lost_edits(&self) -> usize {
+        let counted = self.known.record_sets().filter_map(|(node, _)| self.known.member(node)?.unlisted);
+        counted.map(|unlisted| unlisted.edits).max().unwrap_or(0)
+    }
+
+    /// Whether the report of the edit with this count is no longer needed.
+    fn is_resolved(&self, count: u64, key: &Key, lost: &LostEdit) -> bool {
         let is_edited = |key: &Key| self.last_edit(key) > Some(lost.found);
         match &lost.cause {
             Cause::Unmerged(_) => {
-                lost.node == self.name
-                    || self.count >= lost.found + counts(MERGE_TIME) && self.alive(&lost.node) == Alive::Up
+                let has_had_time = lost.node == self.name
+                    || self.count >= lost.found + counts(MERGE_TIME) && self.alive(&lost.node) == Alive::Up;
+                let author = self.known.member(&lost.node).zip(lost.run);
+                has_had_time && author.is_none_or(|(author, run)| author.remembers(run, count))
+                    || is_edited(key)
             }
             Cause::Renamed(name) => is_edited(&Key::Policy(name.clone())),
-            // Each node with containers restores the network.
-            Cause::InUse(_) => self.last_edit(key) > Some(lost.found + counts(MERGE_TIME)),
-            Cause::Later(_) | Cause::Deleted => is_edited(key),
+            Cause::Later(_) | Cause::InUse(_) | Cause::Deleted => is_edited(key),
         }
     }
 
-    /// The count of an object's last edit. A merge repeats an earlier update, and is none.
+    /// The count of an object's last edit. A merge or an undo repeats an earlier one, and does not count.
     fn last_edit(&self, key: &Key) -> Option<u64> {
         match key {
             Key::Network(id) => self.last_edit_of::<NetworkRecord>(id),
@@ -77,7 +85,11 @@ impl Machine {
     fn last_edit_of<R: Editable>(&self, id: &R::Id) -> Option<u64> {
         let table = R::table(self.known.index());
         let latest = table.latest(id)?;
-        let update = table.lineage(id, latest).and_then(|lineage| lineage.settings.values().max());
+        let lineage = table.lineage(id, latest);
+        if lineage.is_some_and(|lineage| lineage.is_undo) {
+            return None;
+        }
+        let update = lineage.and_then(|lineage| lineage.settings.values().max());
         Some(match update {
             Some(update) if latest.is_update() => update.count,
             Some(_) | None => latest.stamp().count,
@@ -89,15 +101,13 @@ impl Machine {
         let lost = R::table(self.known.index()).all().filter_map(|(id, winner, replicas)| {
             let own = replicas.get(self.name.as_str())?;
             let cause = self.cause(id, own, winner)?;
-            Some((
-                R::key(id),
-                own.stamp().clone(),
-                cause,
-                own.command(id, winner.and_then(Replicated::value))?,
-            ))
+            let command = own.command(id, winner.and_then(Replicated::value))?;
+            let run = R::table(self.known.index()).lineage(id, own).map(|lineage| lineage.run);
+            let Stamp { count, node } = own.stamp().clone();
+            Some((count, R::key(id), LostEdit { node, cause, command, run, found: self.count }))
         });
-        for (key, stamp, cause, command) in lost.collect::<Vec<_>>() {
-            self.report(key, stamp, cause, command);
+        for (count, key, lost) in lost.collect::<Vec<_>>() {
+            self.publish_report(count, key, lost);
         }
     }
 
@@ -111,8 +121,14 @@ impl Machine {
         if let Some(name) = own.renamed(id, winner) {
             return Some(Cause::Renamed(name));
         }
-        let Lineage { created, stamp, .. } =
-            table.lineage(id, winner).filter(|lineage| !lineage.knew.includes(own.stamp()))?;
+        let Lineage { created, stamp, knew, .. } = table.lineage(id, winner)?;
+        let was_known = match table.lineage(id, own) {
+            Some(own) => !knew.may_lack(&History::author(&own.stamp.node, own.run), own.stamp.count),
+            None => knew.by_node().includes(own.stamp()),
+        };
+        if was_known {
+            return None;
+        }
         let is_same_object = table.lineage(id, own).is_none_or(|lineage| lineage.created == *created);
         let merges = own.is_update() && winner.is_update() && is_same_object;
         Some(if merges { Cause::Unmerged(stamp.node.clone()) } else { Cause::Later(stamp.node.clone()) })
@@ -120,29 +136,50 @@ impl Machine {
 
     /// Reports that the edit of an object with this stamp is lost.
     pub(super) fn report(&mut self, key: Key, stamp: Stamp, cause: Cause, command: String) {
-        let lost = LostEdit { node: stamp.node, cause, command, found: self.count };
-        if !self.is_resolved(&key, &lost) {
-            let record = Record::Meta(Meta::Lost(lost));
-            if record.text().len() <= MAX_META_BYTES {
-                self.reported = self.liveness.now();
-                self.publish(Key::Meta(MetaKey::Lost(stamp.count, Box::new(key))), Some(record));
-            }
+        let lost = LostEdit { node: stamp.node, cause, command, run: None, found: self.count };
+        self.publish_report(stamp.count, key, lost);
+    }
+
+    fn publish_report(&mut self, count: u64, key: Key, lost: LostEdit) {
+        if self.is_resolved(count, &key, &lost) {
+            return;
         }
+        self.reported = self.liveness.now();
+        let record = Record::Meta(Meta::Lost(lost));
+        if record.text().len() <= MAX_META_BYTES {
+            self.publish(Key::Meta(MetaKey::Lost(count, Box::new(key))), Some(record));
+        } else {
+            self.count_unlisted(1);
+        }
+    }
+
+    fn count_unlisted(&mut self, more: usize) {
+        let found = self.count;
+        self.announce_member(|own| {
+            let edits = own.unlisted.map_or(0, |unlisted| unlisted.edits) + more;
+            Member { unlisted: Some(Unlisted { edits, found }), ..own }
+        });
     }
 
     /// Withdraws this node's reports that are resolved, old, or over the limit.
     pub(super) fn withdraw_reports(&mut self) {
         // The count jumps when a clock is wrong.
-        let is_old = |lost: &LostEdit| {
-            self.count > lost.found + counts(REPORT_TIME)
-                && self.liveness.now() > self.reported + MIN_REPORT_TIME
+        let is_old = |found: u64| {
+            self.count > found + counts(REPORT_TIME) && self.liveness.now() > self.reported + MIN_REPORT_TIME
         };
-        let own: Vec<_> = self.known.record_set(&self.name).into_iter().flat_map(reports).collect();
-        let withdrawn = own.into_iter().rev().enumerate().filter(|(later, (_, key, lost))| {
-            *later >= MAX_REPORTS || is_old(lost) || self.is_resolved(key, lost)
-        });
+        let own = self.known.record_set(&self.name).into_iter().flat_map(reports);
+        let (ended, current): (Vec<_>, Vec<_>) =
+            own.partition(|(count, key, lost)| is_old(lost.found) || self.is_resolved(*count, key, lost));
+        let excess = current.len().saturating_sub(MAX_REPORTS);
+        let withdrawn = ended.into_iter().chain(current.into_iter().take(excess));
         let keys: Vec<_> =
-            withdrawn.map(|(_, (count, key, _))| MetaKey::Lost(count, Box::new(key.clone()))).collect();
+            withdrawn.map(|(count, key, _)| MetaKey::Lost(count, Box::new(key.clone()))).collect();
+        let unlisted = self.known.member(&self.name).and_then(|own| own.unlisted);
+        if excess > 0 {
+            self.count_unlisted(excess);
+        } else if unlisted.is_some_and(|unlisted| is_old(unlisted.found)) {
+            self.announce_member(|own| Member { unlisted: None, ..own });
+        }
         for key in keys {
             self.publish(Key::Meta(key), None);
         }

@@ -90,7 +90,7 @@ impl Machine {
     /// Publishes the tombstone of an object that the deletion of its network has left behind.
     pub(super) fn delete_orphan<R: Editable>(&mut self, id: &R::Id, tombstone: &R, network: &str) {
         let first = self.changes.len();
-        self.publish_edit(id, tombstone);
+        self.publish_edit_of_run(id, tombstone, 0);
         self.amend_lineages(first, |lineage| lineage.deleted_with = Some(network.to_owned()));
     }
 

@@ -10,14 +10,16 @@ use super::Machine;
 use crate::membership::{
     command,
     record::{
-        Cause, History, Key, Lineage, NetworkEdit, NetworkRecord, Prefer, ServiceDefinition, Stamp,
-        is_too_large,
+        Cause, History, Key, Lineage, Member, Meta, NetworkEdit, NetworkRecord, Prefer, Record,
+        ServiceDefinition, Stamp, is_too_large,
     },
     resolve,
 };
 
 /// Maximum number of updates that a node remembers.
 pub(crate) const MAX_EDITS: usize = 256;
+/// Maximum number of earlier runs that a node announces. The lost updates of others are reported, even if they merge.
+const MAX_RUNS: usize = 16;
 /// Maximum number of settings whose last update a lineage lists.
 const MAX_SETTINGS: usize = 32;
 
@@ -102,6 +104,21 @@ impl Machine {
         self.edits = edits;
     }
 
+    /// The runs whose edits the saved state has, each with the count of its last one.
+    pub(super) fn earlier_runs(&self) -> BTreeMap<u64, u64> {
+        let Some(saved) = self.known.member(&self.name) else { return BTreeMap::new() };
+        let published = self.own().filter_map(|(_, record)| {
+            let Record::Meta(Meta::Lineage(Lineage { stamp, .. })) = record else { return None };
+            (stamp.node == self.name).then_some(stamp.count)
+        });
+        let mut runs = saved.earlier_runs.clone();
+        let last = published.chain(self.edits.keys().copied()).max();
+        if last > runs.values().copied().max() {
+            runs.extend(last.map(|last| (saved.run, last)));
+        }
+        runs.into_iter().rev().take(MAX_RUNS).collect()
+    }
+
     /// Applies and remembers a new update.
     pub(super) fn edit(&mut self, edit: Edit) -> Result<(), MembershipError> {
         // The history lists only a node's last edit, so the earlier ones must be included first.
@@ -109,7 +126,8 @@ impl Machine {
         let replaces = self.last_updates(&edit).values().map(|stamp| stamp.count).collect();
         self.apply(OwnEdit { count: self.count + 1, edit, replaces }, &|_| None)?;
         if self.edits.len() > MAX_EDITS {
-            self.edits.pop_first();
+            let evicted = self.edits.pop_first().map(|(count, _)| count);
+            self.announce_member(|own| Member { evicted, ..own });
         }
         Ok(())
     }
@@ -147,7 +165,14 @@ impl Machine {
         let restores_other = self.difference(&own.edit, &|name| rival(name).map(|_| Prefer::Other), &later);
         let winner = rivals.values().max().or(self.latest(&own.edit).map(|(stamp, _)| stamp)).cloned();
         let restores_all = self.difference(&own.edit, &later, &|_| Some(Prefer::Other));
+        let first = self.changes.len();
         let is_merged = self.apply(own, &later).is_ok();
+        let runs = self.known.member(&self.name).map(|own| own.earlier_runs.clone()).unwrap_or_default();
+        self.amend_lineages(first, |lineage| {
+            for (run, last) in runs.iter().filter(|(_, last)| **last >= stamp.count) {
+                lineage.knew.add(&History::author(&stamp.node, *run), *last);
+            }
+        });
         if is_last
             && let Some((command, winner)) = if is_merged { restores_own } else { restores_all }.zip(winner)
         {

@@ -28,6 +28,22 @@ impl History {
         self.truncate(MAX_NODES);
     }
 
+    /// The entry for one run of a node. A later run may not know all edits of an earlier one.
+    pub(in crate::membership) fn author(node: &str, run: u64) -> String {
+        format!("{node}@{run}")
+    }
+
+    /// Merges the entries for the runs of each node.
+    pub(in crate::membership) fn by_node(&self) -> Self {
+        let mut merged = Self::since(self.since);
+        for (author, count) in &self.edits {
+            let node = author.split_once('@').map_or(author.as_str(), |(node, _)| node);
+            let last = merged.edits.entry(node.to_owned()).or_default();
+            *last = (*last).max(*count);
+        }
+        merged
+    }
+
     /// Adds the edits that another history lists, and keeps those of at most `max` nodes.
     pub(in crate::membership) fn add_listed(&mut self, other: &Self, max: usize) {
         for (node, count) in &other.edits {
@@ -68,6 +84,11 @@ impl History {
     /// A node whose edit this has, and the other lacks.
     pub(in crate::membership) fn missing_from(&self, other: &Self) -> Option<&str> {
         self.edits.iter().find(|(node, count)| other.lacks(node, **count)).map(|(node, _)| node.as_str())
+    }
+
+    /// Whether an edit is missing, or its entry may have been evicted.
+    pub(in crate::membership) fn may_lack(&self, node: &str, count: u64) -> bool {
+        self.lacks(node, count) || self.edits.len() >= MAX_NODES && !self.edits.contains_key(node)
     }
 
     /// Whether an edit is known to be missing.

@@ -95,8 +95,8 @@ pub enum Meta {
     Lost(LostEdit),
 }
 
-/// A node's ID and clock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A node's ID and clock, and the updates that it can merge.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The bits of the `NodeId` in its probe replies.
     pub(crate) id: u32,
@@ -104,6 +104,33 @@ pub struct Member {
     pub(crate) count: u64,
     /// How far that was ahead of its wall clock.
     pub(crate) lead_ms: u64,
+    /// The first generation of its running agent. Unlike the name, it differs after a replacement or a restored backup.
+    #[serde(default)]
+    pub(crate) run: u64,
+    /// The count of the last saved edit of each earlier run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) earlier_runs: BTreeMap<u64, u64>,
+    /// The count of the last update that it has evicted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) evicted: Option<u64>,
+    /// The number of lost edits that exceed the limit on its reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unlisted: Option<Unlisted>,
+}
+
+impl Member {
+    /// Whether the node still has an update that was made under its name.
+    pub(in crate::membership) fn remembers(&self, run: u64, count: u64) -> bool {
+        self.evicted < Some(count) && (run == self.run || self.earlier_runs.get(&run) >= Some(&count))
+    }
+}
+
+/// Lost edits that are only counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unlisted {
+    pub(crate) edits: usize,
+    /// The count at which the last one was found.
+    pub(crate) found: u64,
 }
 
 /// A node that has left, or that an operator has removed. It becomes valid again with a later generation.
@@ -120,7 +147,13 @@ pub struct Lineage {
     pub(crate) stamp: Stamp,
     /// The stamp of the edit that created the object.
     pub(crate) created: Stamp,
-    /// This edit, and those that it has replaced.
+    /// The `Member::run` of its author; 0 for an edit that several nodes derive.
+    #[serde(default)]
+    pub(crate) run: u64,
+    /// Whether a node has made the edit by itself, to restore a network that is in use.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_undo: bool,
+    /// This edit, and those that it has replaced, by `History::author`.
     pub(crate) knew: History,
     /// The last updates of single settings.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -160,6 +193,9 @@ pub struct LostEdit {
     pub cause: Cause,
     /// The command that restores it.
     pub command: String,
+    /// The `Member::run` in which it was made, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) run: Option<u64>,
     /// The count at which the loss was found.
     pub(crate) found: u64,
 }
@@ -171,7 +207,7 @@ pub struct LostEdit {
 pub enum Cause {
     /// This node has edited the object later, without knowing the edit.
     Later(String),
-    /// The same, for an update that its own node will merge when it returns.
+    /// The same, for an update that its own node has not merged.
     Unmerged(String),
     /// Another policy was added under its name, so it applies under this one.
     Renamed(String),

@@ -5,7 +5,7 @@ use super::{
     world::{DAY, EPOCH, SETTLE, World},
 };
 use crate::membership::{
-    machine::{collect::MAX_TOMBSTONES, lost::REPORT_TIME},
+    machine::{collect::MAX_TOMBSTONES, lost::REPORT_TIME, replay::MAX_EDITS},
     record::Cause,
 };
 
@@ -186,4 +186,63 @@ async fn a_network_is_renumbered_only_if_no_container_loses_by_that() {
         );
         assert_eq!(world.agent(0).lost_edits().await.len(), usize::from(has_container));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_the_name_but_not_the_state_of_an_author_hides_no_lost_edit() {
+    for object in [Object::Policy, Object::Mtu] {
+        for (is_restored, has_edited) in [(false, true), (true, true), (false, false)] {
+            let mut world = World::new(3, None).await;
+            let backup = world.back_up(2);
+            world.move_to_side(1, 1);
+            world.move_to_side(2, 1);
+            set(&world, 2, object, &[2]).await;
+            world.power_off(2).await;
+            world.move_to_side(2, 0);
+            let namesake = world.install(Some("h2".to_owned()), Some(world.nodes[2].ip));
+            if is_restored {
+                world.restore(namesake, &backup);
+            }
+            world.accept(namesake, &world.token(0));
+            world.start(namesake).await.expect("joins");
+            set(&world, if has_edited { namesake } else { 0 }, object, &[3]).await;
+            world.heal().await;
+            world.run(2 * SETTLE).await;
+            let (content, commands) = outcome(&world, object).await;
+            assert_eq!((content, commands.len()), (3, 1), "{object:?} {is_restored} {has_edited}");
+            set(&world, 0, object, &[2]).await;
+            assert_eq!(outcome(&world, object).await, (2, Vec::new()), "restored");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_is_merged_after_a_restart_or_else_reported() {
+    for later_updates in [MAX_EDITS - 1, MAX_EDITS] {
+        let mut world = World::new(3, None).await;
+        world.move_to_side(0, 1);
+        set(&world, 1, Object::Mtu, &[2]).await;
+        set(&world, 1, Object::Label, &Vec::from_iter((2..).take(later_updates))).await;
+        world.agent(0).change(objects::disable_multicast).await.expect("accepted");
+        world.stop(1).await;
+        world.heal().await;
+        world.start(1).await.expect("starts");
+        world.run(3 * SETTLE).await;
+        let (content, commands) = outcome(&world, Object::Mtu).await;
+        assert_eq!((content, commands.len()), if later_updates < MAX_EDITS { (2, 0) } else { (1, 1) });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_report_of_an_undone_edit_ends_with_the_next_edit() {
+    let mut world = World::new(3, None).await;
+    world.move_to_side(0, 1);
+    for host in [1, 2] {
+        world.add_container(host, "blue", None).await.expect("added");
+    }
+    world.agent(0).delete_network("blue").await.expect("it seems unused");
+    world.heal().await;
+    assert_eq!(outcome(&world, Object::Mtu).await.1.len(), 1, "control: no restoration ends it");
+    set(&world, 0, Object::Mtu, &[2]).await;
+    assert_eq!(outcome(&world, Object::Mtu).await, (2, Vec::new()));
 }

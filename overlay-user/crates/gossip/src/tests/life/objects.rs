@@ -66,9 +66,26 @@ pub(super) fn create_red(machine: &mut Machine) -> Result<(), MembershipError> {
     put_policy(machine, "guard", "red", 1)
 }
 
+/// Creates the network `wide`, with the subnet 10.9.0.0/16.
+pub(super) fn create_wide(machine: &mut Machine) -> Result<(), MembershipError> {
+    let subnet = "10.9.0.0/16".parse().expect("a prefix");
+    machine.create_network("wide", None, definition(vec![subnet], Vec::new(), None)).map(drop)
+}
+
 /// Gives `red` another subnet.
 pub(super) fn renumber_red(machine: &mut Machine) -> Result<(), MembershipError> {
     machine.update_network("red", network(4))
+}
+
+/// Updates another setting of `blue` than `Object::Mtu` does.
+pub(super) fn disable_multicast(machine: &mut Machine) -> Result<(), MembershipError> {
+    machine.update_network("blue", Definition { no_multicast: true, ..blue(machine) })
+}
+
+fn blue(machine: &Machine) -> Definition {
+    resolve::latest_network(machine.known(), "blue")
+        .and_then(|record| record.network.clone())
+        .unwrap_or_default()
 }
 
 pub(super) fn is_renumbered(red: &Network) -> bool {
@@ -134,12 +151,7 @@ impl Object {
                 &ServiceEdit { label: Some(format!("v{content}")), ..ServiceEdit::default() },
             ),
             (Self::Mtu, _) => {
-                let current = resolve::latest_network(machine.known(), "blue")
-                    .and_then(|record| record.network.clone());
-                machine.update_network(
-                    "blue",
-                    Definition { mtu: Some(1300 + content), ..current.unwrap_or_default() },
-                )
+                machine.update_network("blue", Definition { mtu: Some(1300 + content), ..blue(machine) })
             }
         }
     }

@@ -203,11 +203,9 @@ impl Oracle {
         let is_reported = |edit: &Edit| {
             all().any(|(index, same)| same.content == edit.content && self.reported.contains(&index))
         };
-        // A later edit stands for one with the same content, or from a node of the same name.
+        // A later edit stands for one with the same content.
         let is_repeated = |index: usize, edit: &Edit| {
-            all().any(|(later, other)| {
-                later > index && (other.content == edit.content || other.node == edit.node)
-            })
+            all().any(|(later, other)| later > index && other.content == edit.content)
         };
         match rivals
             .iter()

@@ -273,7 +273,7 @@ impl World {
         Self::run_in_steps(duration, Duration::from_millis(300)).await;
     }
 
-    async fn run_in_steps(duration: Duration, step: Duration) {
+    pub(super) async fn run_in_steps(duration: Duration, step: Duration) {
         for _ in 0..duration.as_millis().div_ceil(step.as_millis()) {
             advance(step).await;
             for _ in 0..3 {
