@@ -24,7 +24,8 @@ fn only_swarm_nodes_receive_the_cluster_key() -> Result<()> {
     }
     let lab = lab("key", 3, true)?;
     removed_worker(&lab)?;
-    worker_of_a_locked_swarm(&lab)
+    worker_of_a_locked_swarm(&lab)?;
+    changed_setting(&lab)
 }
 
 /// A worker that the manager removed while its plugin was disabled.
@@ -60,6 +61,32 @@ fn worker_of_a_locked_swarm(lab: &DockerLab) -> Result<()> {
     )?;
     wait_logged(lab, 0, &["is encrypted, because the swarm locks its managers (autolock)"])?;
     ensure!(!lab.engine(1)?.path(KEYS).exists(), "a locked manager handed out the key");
+    set_key(lab, &token)
+}
+
+/// The worker has a keyring, but has missed a rotation.
+fn changed_setting(lab: &DockerLab) -> Result<()> {
+    let (manager, worker) = (lab.manager()?, lab.engine(1)?);
+    let key_in_use = |engine| overlay(engine, &["cluster", "key", "list"]).map(|keys| keys[0]["id"].clone());
+    let old = key_in_use(worker)?;
+    worker.docker(&["plugin", "disable", "--force", &lab.driver])?;
+    until("the manager is alone", CONVERGE_TIMEOUT, || {
+        let nodes = overlay(manager, &["node", "list"])?;
+        let mut others = nodes.as_array().into_iter().flatten().filter(|node| node["state"] != "self");
+        others.try_for_each(|node| overlay(manager, &["node", "forget", text(node, "name")]).map(drop))
+    })?;
+    let new = overlay(manager, &["cluster", "key", "install"])?;
+    overlay(manager, &["cluster", "key", "use", text(&new, "id")])?;
+    enable(lab, 1)?;
+    let kept = until("the worker's agent runs", CONVERGE_TIMEOUT, || key_in_use(worker))?;
+    ensure!(kept == old, "control: the unchanged setting gives the key {kept}");
+    set_key(lab, &manager.run(&[&binary()?, "cluster", "token"])?)?;
+    ensure!(key_in_use(worker)? == new["id"], "the changed setting is ignored");
+    Ok(())
+}
+
+/// Restarts the first worker's plugin with a token in `KEY`.
+fn set_key(lab: &DockerLab, token: &str) -> Result<()> {
     let worker = lab.engine(1)?;
     worker.docker(&["plugin", "disable", "--force", &lab.driver])?;
     worker.docker(&["plugin", "set", &lab.driver, &format!("KEY={token}")])?;
