@@ -30,7 +30,7 @@ use overlay_model::{
     },
 };
 
-use self::moved::FormerMacs;
+use self::{bindings::Origin, moved::FormerMacs};
 pub(super) use self::{
     bindings::{Binding, Bindings},
     moved::announce_moves,
@@ -89,6 +89,20 @@ impl Endpoints {
     /// Reports whether the bindings are saved.
     pub(super) fn check_saved(&self, health: &mut Health) {
         health.set(ProblemCode::State, self.bindings.error());
+    }
+
+    /// Removes and returns the bindings of containers whose ports now belong to others.
+    pub(super) fn remove_outdated(&mut self, links: &BTreeMap<Ifindex, Link>) -> Vec<(EndpointId, Origin)> {
+        let ports: BTreeMap<_, _> = links.values().map(|link| (&link.name, link.ifindex)).collect();
+        let outdated = self.bindings.iter().filter_map(|(id, binding)| {
+            let (origin, port) = (binding.origin?, ports.get(&binding.host_ifname)?);
+            (!binding.is_host() && !origin.has_port(*port)).then(|| (id.clone(), origin))
+        });
+        let outdated: Vec<_> = outdated.collect();
+        for (id, _) in &outdated {
+            self.bindings.remove(id);
+        }
+        outdated
     }
 
     /// Adopts the endpoints of the previous agent. Must run before the first sync, which would remove their ports.

@@ -195,6 +195,7 @@ impl Agent {
         }
         // The underlay address may decide which node of the cluster this is.
         self.read_underlay().await;
+        self.discard_predecessors(&links).await;
         self.adopt_devices().await.context("cannot list the network devices")?;
         let listeners = self.reconciler.installed().listeners.keys().copied();
         let active = self.reconciler.datapath.bpf().map(Bpf::active_listeners).unwrap_or_default();

@@ -186,3 +186,31 @@ fn a_container_gets_its_old_address_right_after_a_reboot() {
     let service = ok(&fleet.lab.hosts[1], "service show db");
     assert_eq!(service["backends"][0]["state"], "ready", "it is the same backend");
 }
+
+#[test]
+fn a_restored_backup_gives_no_container_the_name_of_its_predecessor() {
+    let mut fleet = fleet("backup", ROUTED, &[(0, "old"), (0, "web")]);
+    fleet.lab.hosts[1].stop_agent().expect("stopped");
+    let host = &fleet.lab.hosts[0];
+    ok(host, "policy add db --network blue --for endpoint:db --allow-from none");
+    let (backup, old) = (state_files(host), container(&fleet.lab, "old"));
+    let (netns, ip) = (old.netns.path(), old.ips[0]);
+    let is_open = |fleet: &Fleet| container(&fleet.lab, "web").netns.ping(ip);
+    assert!(is_open(&fleet), "control");
+    ok(host, "endpoint delete old");
+    ok(host, &format!("endpoint add --network blue --name db --netns {} --ip {ip}", netns.display()));
+    assert!(!is_open(&fleet));
+
+    let host = &mut fleet.lab.hosts[0];
+    host.stop_agent().expect("stopped");
+    for file in [GOSSIP, BINDINGS] {
+        host.remove_state_file(file.name).expect("it is there");
+        fs::write(host.state_dir().join(file.name), &backup[file.name]).expect("restored");
+    }
+    host.start_agent().expect("started");
+    assert_eq!(endpoint(host, "web")["state"], "ready", "control: an unchanged container keeps its name");
+    assert!(!is_open(&fleet), "it has escaped its policy");
+    assert!(fleet.endpoints(0).iter().all(|endpoint| endpoint.name.as_deref() != Some("old")));
+    assert!(fleet.status(0).problems.iter().any(|problem| problem.code == "endpoint_isolated"));
+    acknowledge_loss(&fleet, 0);
+}

@@ -90,6 +90,7 @@ impl Endpoints {
             host_ifname: spec.host_name,
             ports: Vec::new(),
             attachment: add.attachment.clone(),
+            origin: super::Origin::of(id, created.host_ifindex, state),
             published_only: add.host && host::is_published_only(id, state),
         };
         let behind = if binding.is_host() {

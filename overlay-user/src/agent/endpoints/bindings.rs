@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
+    sync::LazyLock,
 };
 
 use overlay_api::types::Attachment;
@@ -15,6 +16,7 @@ use overlay_host::netns::OWN;
 use overlay_model::{
     cluster::{EndpointId, EndpointPort},
     paths::state::BINDINGS,
+    tables::{Ifindex, state::State},
 };
 use overlay_util::state_file::StateFile;
 use serde::{Deserialize, Serialize};
@@ -39,10 +41,38 @@ pub(in crate::agent) struct Binding {
     /// The container runtime's key for it. The file stores it in a separate section.
     #[serde(skip)]
     pub(in crate::agent) attachment: Option<Attachment>,
+    /// What it was made for, if that is known. The file stores it in a separate section.
+    #[serde(skip)]
+    pub(in crate::agent) origin: Option<Origin>,
     /// Whether it is a host endpoint that serves only published ports. Containers cannot reach the host
     /// through it.
     #[serde(rename = "for_guests", default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::agent) published_only: bool,
+}
+
+/// Tells a container from a later one with the same endpoint ID, which a restored backup does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::agent) struct Origin {
+    /// A hash of the boot ID and the index of its port.
+    device: u64,
+    /// Its `Endpoint::instance`.
+    pub(in crate::agent) instance: u64,
+}
+
+impl Origin {
+    pub(super) fn of(id: &EndpointId, port: Ifindex, state: &State) -> Option<Self> {
+        Some(Self { device: Self::device(port), instance: state.cluster()?.endpoints.get(id)?.instance })
+    }
+
+    pub(super) fn has_port(self, port: Ifindex) -> bool {
+        self.device == Self::device(port)
+    }
+
+    fn device(port: Ifindex) -> u64 {
+        static BOOT: LazyLock<Vec<u8>> =
+            LazyLock::new(|| fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default());
+        fnv1a(BOOT.iter().copied().chain(port.0.to_le_bytes()))
+    }
 }
 
 impl Binding {
@@ -79,6 +109,9 @@ struct Document {
     /// Older versions ignore this section.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attachments: Option<Section<Attachment>>,
+    /// Older versions ignore this section.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origins: Option<Section<Origin>>,
 }
 
 /// A later addition to the bindings. It has its own checksum, so that earlier versions still accept the file.
@@ -277,18 +310,21 @@ pub(in crate::agent) fn text(bindings: &ById) -> io::Result<Vec<u8>> {
             Some(binding.ports.clone()).filter(|ports| !ports.is_empty())
         })?,
         attachments: Section::of(bindings, |binding| binding.attachment.clone())?,
+        origins: Section::of(bindings, |binding| binding.origin)?,
     })?)
 }
 
 /// Parses the file into its version and bindings. `None` if it is corrupt or of a newer version.
 pub(in crate::agent) fn read(text: &[u8]) -> Option<(u32, ById)> {
-    let Document { version, checksum: sum, mut bindings, ports, attachments } =
+    let Document { version, checksum: sum, mut bindings, ports, attachments, origins } =
         serde_json::from_slice(text).ok()?;
     let is_intact = match version {
         VERSION_1 => true,
         VERSION => {
             checksum(&bindings).ok()? == sum
                 && ports.is_none_or(|all| all.restore(&mut bindings, |binding, ports| binding.ports = ports))
+                && origins
+                    .is_none_or(|all| all.restore(&mut bindings, |binding, one| binding.origin = Some(one)))
                 && attachments.is_none_or(|all| {
                     all.restore(&mut bindings, |binding, one| binding.attachment = Some(one))
                 })

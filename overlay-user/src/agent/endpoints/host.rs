@@ -75,6 +75,7 @@ impl Endpoints {
             host_ifname: port.name.clone(),
             ports: Vec::new(),
             attachment: None,
+            origin: super::Origin::of(id, port.ifindex, state),
             published_only: host_end.is_some() && is_published_only(id, state),
         };
         self.bindings.update(id.clone(), binding);

@@ -1,20 +1,50 @@
 //! Matches the devices of the previous agent to the engine's endpoints.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use overlay_host::netlink::socket::RtnlError;
-use overlay_model::{cluster::policy::Policy, paths::state::BACKENDS};
+use overlay_host::netlink::{links::Link, socket::RtnlError};
+use overlay_model::{
+    cluster::policy::Policy,
+    paths::state::{BACKENDS, BINDINGS},
+    tables::Ifindex,
+};
 
 use super::{Agent, events::log};
 use crate::{agent::endpoints::host, engine::EndpointSource};
 
 impl Agent {
+    /// Discards what a restored backup says about containers that others have replaced. Those would inherit their names,
+    /// policies and host ports.
+    pub(super) async fn discard_predecessors(&mut self, links: &BTreeMap<Ifindex, Link>) {
+        if !self.recovery.is_enabled() {
+            return;
+        }
+        let outdated = self.endpoints.remove_outdated(links);
+        if outdated.is_empty() {
+            return;
+        }
+        BINDINGS.at(&self.state_dir).mark_lost();
+        for (id, origin) in outdated {
+            // A peer may have supplied the current record.
+            let endpoint = self.state.cluster().and_then(|cluster| cluster.endpoints.get(&id));
+            if endpoint.is_some_and(|endpoint| endpoint.instance == origin.instance) {
+                tracing::warn!(endpoint = %id, "the saved state describes an earlier container, and is discarded");
+                self.engine.release_endpoint(&id).await;
+            }
+        }
+        self.recovery.record(&self.reconciler.installed().ports, links, &self.engine.own_endpoints().await);
+        self.read_own_changes().await;
+    }
+
     /// Adopts the devices that exist, and recreates their endpoints if the engine has lost them.
     pub(super) async fn adopt_devices(&mut self) -> Result<(), RtnlError> {
         let engine = Arc::clone(&self.engine);
         let requests = self.recovery.requests(&self.state);
         if let EndpointSource::Cluster(allocator) = engine.endpoint_source() {
             for (id, request) in requests {
+                if !request.host && self.endpoints.bindings().get(&id).is_none() {
+                    BINDINGS.at(&self.state_dir).mark_lost();
+                }
                 match allocator.recover(&id, request).await {
                     Ok(()) => self.recovery.recovered(&id),
                     Err(error) => tracing::warn!(endpoint = %id, "cannot recover it: {}", error.message),

@@ -167,7 +167,7 @@ pub fn losses(state_dir: &Path) -> Vec<Problem> {
             let (path, loss) = (file.path().display(), declared.loss.trim_end_matches('.'));
             Problem::new(
                 ProblemCode::StateLost,
-                format!("{path} and its backup were missing or corrupt. {loss}"),
+                format!("{path} and its backup were outdated, missing or corrupt. {loss}"),
             )
             .with_fix(format!("{remedy}; then delete {}", file.loss_marker().display()))
         })

@@ -5,7 +5,15 @@ use super::*;
 fn binding() -> Binding {
     let port = EndpointPort { protocol: Protocol::Tcp, address: None, port: 8080, target: 80 };
     let (netns, ifname, host_ifname) = ("/run/netns/a".into(), "eth0".into(), "ovabc".into());
-    Binding { netns, ifname, host_ifname, ports: vec![port], attachment: None, published_only: false }
+    Binding {
+        netns,
+        ifname,
+        host_ifname,
+        ports: vec![port],
+        attachment: None,
+        origin: None,
+        published_only: false,
+    }
 }
 
 #[test]
