@@ -14,7 +14,9 @@ use std::{
     fs,
     io::{self, BufRead as _, Write as _},
     os::unix::fs::MetadataExt as _,
-    process, thread,
+    process,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
     time::Duration,
 };
 
@@ -300,10 +302,19 @@ fn has_flow(journey: &Journey, headers: &Headers) -> bool {
 pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
     let start: TraceStart = serde_json::from_str(start).context("invalid trace")?;
     let lifetime = Duration::from_secs(start.seconds);
+    // On a busy host, the start and the reports alone may take longer than that.
+    let (progress, watchdog) = mpsc::channel();
     thread::spawn(move || {
-        thread::sleep(lifetime);
-        process::exit(0)
+        loop {
+            match watchdog.recv_timeout(lifetime) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Timeout) => process::exit(0),
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
     });
+    // This step is slow. Connections that were traced meanwhile would fill the report.
+    let mut recording = KernelDrops::start();
     let host = Place { name: start.node.clone().unwrap_or_default(), is_host: true };
     let mut untraced = Vec::new();
     let mut note = |place: &Place, error: &anyhow::Error| untraced.push(format!("{}: {error:#}", place.name));
@@ -325,7 +336,6 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
             Err(error) => note(&place, &error),
         }
     }
-    let mut recording = KernelDrops::start();
     for _ in io::stdin().lock().lines().map_while(Result::ok) {
         let drops = recording.as_mut().map(KernelDrops::take).unwrap_or_default();
         let mut packets = own.as_mut().map(|own| own.packets(&drops)).unwrap_or_default();
@@ -339,6 +349,7 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
             missing_ips: missing_ips.clone(),
         })?;
         writeln!(io::stdout(), "{report}")?;
+        progress.send(())?;
     }
     Ok(String::new())
 }

@@ -41,8 +41,6 @@ pub(super) async fn run(
         backends.iter().chain(container::matching(&directory.endpoints, &args.to)).collect();
     let mut nodes = Nodes::new(agents, true, None).await?;
     nodes.keep(|name| name == node || servers.iter().any(|server| server.node == name));
-    nodes.record(args.wait + MARGIN, true).await?;
-    nodes.flows(agents).await?;
     let start = TraceStart {
         protocol: probe.protocol_number(),
         client_ip: Some(client),
@@ -51,6 +49,9 @@ pub(super) async fn run(
         ..TraceStart::default()
     };
     let traces = Traces::start(agents, &start, &[&node], &servers).await;
+    // A busy node takes seconds to start its trace, which must not count against the recording.
+    nodes.record(args.wait + MARGIN, true).await?;
+    nodes.flows(agents).await?;
     print_error(&format!(
         "connect from {client} to {probe} of node {node} now; waiting for {:.0?}",
         args.wait

@@ -53,7 +53,8 @@ pub(super) struct Path {
 
 impl Directory {
     pub(super) async fn fetch(agents: &Agents) -> Result<Self> {
-        let client = &agents.home;
+        // A node may die meanwhile. If its endpoints are missing, the later list of nodes says why.
+        let (client, endpoints) = (&agents.home, agents.endpoints().await?);
         let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
         let ips = |node: &NodeInfo| {
             let vteps = node.vteps.iter().filter_map(|vtep| vtep.parse().ok());
@@ -69,7 +70,7 @@ impl Directory {
             node_ips: nodes.iter().flat_map(ips).collect(),
             dead_nodes: named(NodeState::Dead),
             silent_agents: named(NodeState::AgentDown),
-            endpoints: agents.endpoints().await?,
+            endpoints,
             services: agents.services().await?,
             networks: client.get("/v1/networks").await?,
             published: client.get("/v1/published").await?,

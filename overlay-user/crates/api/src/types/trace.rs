@@ -32,7 +32,7 @@ pub struct TraceStart {
     /// The IDs of local endpoints whose namespaces are traced too.
     #[serde(default)]
     pub endpoints: Vec<String>,
-    /// After this time the trace ends by itself.
+    /// The trace ends by itself when no report is requested for this time.
     pub seconds: u64,
 }
 

@@ -20,9 +20,10 @@ pub(super) fn refine(guess: Problem, report: &TraceReport, subnets: &[IpNet]) ->
         ("no_listener", "no_listener") if !packet.is_host && !is_redirected => {
             Problem { message: format!("the probe was delivered, but {}", found.message), ..guess }
         }
-        ("no_listener", "other_listener") | ("filtered", "firewall_rule" | "rejected") => {
-            Problem { code: guess.code, ..found }
-        }
+        // The path to a silent node is examined next, which finds the reason for a drop on it.
+        ("way_blocked" | "node_not_asked" | "node_dead", "kernel_drop")
+        | ("no_listener", "other_listener")
+        | ("filtered", "firewall_rule" | "rejected") => Problem { code: guess.code, ..found },
         ("no_listener", "firewall_rule") => Problem { code: "rejected".to_owned(), ..found },
         (code, _) if !packet.is_host && OF_CONTAINERS.contains(&code) => {
             Problem { code: guess.code, ..found }
