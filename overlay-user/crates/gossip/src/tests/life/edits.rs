@@ -222,7 +222,7 @@ async fn an_update_is_merged_after_a_restart_or_else_reported() {
         let mut world = World::new(3, None).await;
         world.move_to_side(0, 1);
         set(&world, 1, Object::Mtu, &[2]).await;
-        set(&world, 1, Object::Label, &Vec::from_iter((2..).take(later_updates))).await;
+        set(&world, 1, Object::Label, &(2..).take(later_updates).collect::<Vec<_>>()).await;
         world.agent(0).change(objects::disable_multicast).await.expect("accepted");
         world.stop(1).await;
         world.heal().await;

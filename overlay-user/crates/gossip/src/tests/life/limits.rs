@@ -198,7 +198,7 @@ async fn a_partition_heals_after_stalls_and_after_every_timeout() {
         world.agent(1).allocate_address("blue", subnet).await.expect("reserved");
         let new = world.add_container(1, "green", None).await.expect("added");
         world.heal().await;
-        assert_eq!(Vec::from_iter(world.containers(0).await.into_keys()), [new]);
+        assert_eq!(world.containers(0).await.into_keys().collect::<Vec<_>>(), [new]);
     }
 }
 
