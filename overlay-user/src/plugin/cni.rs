@@ -87,13 +87,19 @@ async fn execute(call: Call, config: Config) -> Result<Option<Value>> {
     let agent = Agent::at(config.run_dir.as_deref());
     match call {
         Call::Add(request, mut result) => {
+            for name in config.ignored_capabilities() {
+                eprintln!(
+                    "overlay: the capability {name} has no effect; remove it from the configuration {}",
+                    config.name
+                );
+            }
             let attached = request.attach(&agent, &namespace(&request.netns)?).await?;
             result.add(&attached, &request.netns, config.version()?);
             let own = json!({ "nameservers": attached.dns_servers, "search": attached.search_domains() });
             let own = own.as_object().filter(|_| !attached.dns_servers.is_empty()).cloned();
             // Runtimes pass an empty object for none.
             let is_set = |dns: &Map<String, Value>| own.is_none() || !dns.is_empty();
-            result.dns = config.dns.filter(is_set).or(result.dns.filter(is_set)).or(own);
+            result.dns = config.dns().filter(is_set).or(result.dns.filter(is_set)).or(own);
             return Ok(Some(json!(result)));
         }
         Call::Del(attachment, netns) => delete(&agent, &attachment, netns.as_deref()).await?,

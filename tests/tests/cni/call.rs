@@ -63,12 +63,16 @@ impl Call {
         Self { program: program.to_owned(), ..self.clone() }
     }
 
+    pub(crate) fn output(&self, command: &str, input: &[u8]) -> Output {
+        let mut plugin = Command::new(&self.program);
+        plugin.envs(&self.variables).env("CNI_COMMAND", command);
+        inside(&self.host, || feed(&mut plugin, input)).expect("the host")
+    }
+
     /// Runs the plugin on raw input and returns its output: `Err` for a non-zero exit code, `Null` if it prints
     /// nothing.
     pub(crate) fn raw(&self, command: &str, input: &[u8]) -> Result<Value, Value> {
-        let mut plugin = Command::new(&self.program);
-        plugin.envs(&self.variables).env("CNI_COMMAND", command);
-        let output = inside(&self.host, || feed(&mut plugin, input)).expect("the host");
+        let output = self.output(command, input);
         let printed =
             if output.stdout.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&output.stdout) };
         let printed = printed.unwrap_or_else(|_| panic!("no JSON: {output:?}"));

@@ -116,6 +116,20 @@ fn versions_and_conventions() {
         call.passes("DEL");
     }
     conforms("3 runtimeConfig", "takes ips and mac from capabilities, args and CNI_ARGS");
+
+    let resolver = json!({ "dns": { "Servers": ["10.1.0.53"], "searches": ["example"], "options": null } });
+    assert_eq!(call.with("runtimeConfig", resolver).add()["dns"], dns);
+    call.passes("DEL");
+    for (name, is_ignored) in
+        [("ipRanges", true), ("deviceID", true), ("infinibandGUID", true), ("aliases", false)]
+    {
+        let output =
+            call.output("ADD", call.with("runtimeConfig", json!({ name: [] })).config.to_string().as_bytes());
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains(name), is_ignored);
+        call.passes("DEL");
+    }
+    conforms("3 runtimeConfig", "takes dns, and names the capabilities that have no effect");
 }
 
 #[test]

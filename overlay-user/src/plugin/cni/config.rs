@@ -24,7 +24,7 @@ pub(super) struct Config {
     r#type: String,
     network: Option<String>,
     pub(super) run_dir: Option<PathBuf>,
-    pub(super) dns: Option<Map<String, Value>>,
+    dns: Option<Map<String, Value>>,
     #[serde(flatten)]
     rest: Map<String, Value>,
 }
@@ -148,6 +148,26 @@ impl Config {
     /// The overlay network.
     pub(super) fn network(&self) -> &str {
         self.network.as_deref().unwrap_or(&self.name)
+    }
+
+    /// The resolver configuration of the capability `dns`, in the form of a result, or else that of the key.
+    pub(super) fn dns(&self) -> Option<Map<String, Value>> {
+        let given = self.capability("dns").and_then(Value::as_object).into_iter().flatten();
+        let renamed = given.filter(|(_, list)| list.is_array()).filter_map(|(key, list)| {
+            let names = [("servers", "nameservers"), ("searches", "search"), ("options", "options")];
+            let (_, name) = names.into_iter().find(|(given, _)| given.eq_ignore_ascii_case(key))?;
+            Some((name.to_owned(), list.clone()))
+        });
+        Some(renamed.collect::<Map<_, _>>()).filter(|dns| !dns.is_empty()).or_else(|| self.dns.clone())
+    }
+
+    /// The capabilities of the conventions that the runtime has passed, and that have no effect.
+    pub(super) fn ignored_capabilities(&self) -> impl Iterator<Item = &str> {
+        ["ipRanges", "deviceID", "infinibandGUID"].into_iter().filter(|name| self.capability(name).is_some())
+    }
+
+    fn capability(&self, name: &str) -> Option<&Value> {
+        self.rest.get("runtimeConfig")?.get(name).filter(|value| !value.is_null())
     }
 
     /// Reads one of the other keys.
