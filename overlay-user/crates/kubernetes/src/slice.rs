@@ -20,6 +20,8 @@ use super::{
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct SliceObject {
     metadata: ObjectMeta,
+    #[serde(default, rename = "addressType")]
+    address_type: String,
     endpoints: Option<Vec<Endpoint>>,
     ports: Option<Vec<Port>>,
 }
@@ -32,20 +34,21 @@ struct Endpoint {
     node_name: Option<String>,
     /// `v1beta1` names the node here.
     topology: BTreeMap<String, String>,
-    hints: Option<Hints>,
+    hints: Option<Box<Hints>>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+/// The zones and the nodes that should use an endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Hints {
-    for_zones: Option<Vec<Hint>>,
-    for_nodes: Option<Vec<Hint>>,
+pub(super) struct Hints {
+    pub(super) for_zones: Option<Vec<Hint>>,
+    pub(super) for_nodes: Option<Vec<Hint>>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-struct Hint {
-    name: String,
+pub(super) struct Hint {
+    pub(super) name: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -60,8 +63,8 @@ struct Conditions {
 pub(super) struct SliceFacts {
     /// The name of the service, in the slice's namespace.
     pub(super) service: String,
-    pub(super) ports: Vec<Port>,
-    pub(super) backends: Vec<Backend>,
+    pub(super) ports: Box<[Port]>,
+    pub(super) backends: Box<[Backend]>,
 }
 
 /// An endpoint that can serve traffic.
@@ -71,9 +74,8 @@ pub(super) struct Backend {
     pub(super) node: String,
     /// A backend that is not ready is terminating, and is used only if none is ready.
     pub(super) is_ready: bool,
-    /// The zones and the nodes that should use it.
-    pub(super) for_zones: Vec<String>,
-    pub(super) for_nodes: Vec<String>,
+    /// Few endpoints have any, and the agent keeps every endpoint of the cluster.
+    pub(super) hints: Option<Box<Hints>>,
 }
 
 impl Watched for SliceObject {
@@ -83,10 +85,12 @@ impl Watched for SliceObject {
 
     fn facts(self) -> Facts {
         let service = self.metadata.labels.and_then(|mut labels| labels.remove("kubernetes.io/service-name"));
+        // A name may look like an address.
+        let endpoints = if self.address_type == "FQDN" { None } else { self.endpoints };
         Facts::Slice(SliceFacts {
             service: service.unwrap_or_default(),
-            ports: self.ports.unwrap_or_default(),
-            backends: self.endpoints.iter().flatten().filter_map(Endpoint::backend).collect(),
+            ports: self.ports.unwrap_or_default().into(),
+            backends: endpoints.iter().flatten().filter_map(Endpoint::backend).collect(),
         })
     }
 }
@@ -99,14 +103,11 @@ impl Endpoint {
         let node = self.node_name.as_ref().or_else(|| self.topology.get("kubernetes.io/hostname"));
         // The API reference defines no meaning for further addresses.
         let ip = unicast(self.addresses.first()?)?;
-        let Hints { for_zones, for_nodes } = self.hints.clone().unwrap_or_default();
-        let names = |hints: Option<Vec<Hint>>| hints.into_iter().flatten().map(|hint| hint.name).collect();
         (is_ready || is_draining).then(|| Backend {
             ip,
             node: node.cloned().unwrap_or_default(),
             is_ready,
-            for_zones: names(for_zones),
-            for_nodes: names(for_nodes),
+            hints: self.hints.clone(),
         })
     }
 }

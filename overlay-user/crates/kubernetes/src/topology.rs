@@ -8,7 +8,7 @@ use std::{
 
 use overlay_model::cluster::{Backends, Protocol};
 
-use super::slice::Backend;
+use super::slice::{Backend, Hint, Hints};
 
 /// Where this node is.
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +30,8 @@ impl Candidates<'_> {
     pub(super) fn select(&self, node: Location<'_>, is_local: bool, protocol: Protocol) -> Backends {
         let is_allowed = |backend: &Backend| !is_local || backend.node == node.name;
         let hinted = || {
-            self.hinted(|backend| &backend.for_nodes, node.name)
-                .or_else(|| self.hinted(|backend| &backend.for_zones, node.zone))
+            self.hinted(|hints| hints.for_nodes.as_deref(), node.name)
+                .or_else(|| self.hinted(|hints| hints.for_zones.as_deref(), node.zone))
         };
         let active = (if is_local { None } else { hinted() })
             .or_else(|| self.matching(|backend| backend.is_ready && is_allowed(backend)))
@@ -48,11 +48,14 @@ impl Candidates<'_> {
     }
 
     /// The ready endpoints that are hinted for `name`. Hints count only if every ready endpoint has some.
-    fn hinted(&self, hints: fn(&Backend) -> &Vec<String>, name: &str) -> Option<BTreeSet<SocketAddr>> {
-        if self.0.iter().any(|(_, backend)| backend.is_ready && hints(backend).is_empty()) {
+    fn hinted(&self, kind: fn(&Hints) -> Option<&[Hint]>, name: &str) -> Option<BTreeSet<SocketAddr>> {
+        let has_hint = |backend: &Backend, matches: &dyn Fn(&Hint) -> bool| {
+            backend.hints.as_deref().and_then(kind).unwrap_or_default().iter().any(matches)
+        };
+        if self.0.iter().any(|(_, backend)| backend.is_ready && !has_hint(backend, &|_| true)) {
             return None;
         }
-        self.matching(|backend| backend.is_ready && hints(backend).iter().any(|hint| hint == name))
+        self.matching(|backend| backend.is_ready && has_hint(backend, &|hint| hint.name == name))
     }
 
     /// `None` if no endpoint matches.
