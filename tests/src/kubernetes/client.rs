@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_lab::{Receive as _, docker::CONVERGE_TIMEOUT, hang_timeout, inside, until};
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::Node;
 
@@ -54,8 +55,13 @@ impl Peer {
         let query = || -> io::Result<String> {
             let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
             socket.connect(to)?;
-            socket.set_read_timeout(Some(limit))?;
+            socket.set_nonblocking(true)?;
             socket.send(b"who")?;
+            // The kernel rounds a socket's timeout up to ticks of several milliseconds.
+            let limit = limit.try_into().map_err(io::Error::other)?;
+            overlay_lab::uninterrupted(|| {
+                Ok(poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit))?)
+            })?;
             let mut name = [0; 256];
             let length = socket.receive(&mut name)?;
             Ok(String::from_utf8_lossy(&name[..length]).into_owned())

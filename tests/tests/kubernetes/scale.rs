@@ -22,7 +22,7 @@ use crate::{cluster::ANSWER, start_time::median};
 
 /// Pods per node and per service.
 const PODS: u32 = 10;
-const CHANGES: u32 = 9;
+const CHANGES: u32 = 19;
 const NODES: &str = "/api/v1/nodes";
 
 pub(crate) fn large() -> Result<()> {
@@ -185,10 +185,10 @@ impl Scale {
         host.script(r#"nsenter --net=/run/netns/pod "$1" &> /dev/null &"#, &[ANSWER])?;
         let client = Peer::from(host);
         until("the server responds", SLOW, || client.tcp(SocketAddr::new(ip.parse()?, 80)))?;
-        let (mut times, poll) = (Vec::new(), Duration::from_millis(5));
+        let (mut times, poll) = (Vec::new(), Duration::from_micros(500));
         for number in (1..=CHANGES).map(|change| change * self.nodes / CHANGES) {
             let to = SocketAddr::from((cluster_ip(number), PORT));
-            ensure!(client.udp(to, 50 * poll).is_err(), "{to} replies before the change");
+            ensure!(client.udp(to, 500 * poll).is_err(), "{to} replies before the change");
             let start = Instant::now();
             self.lab.patch(
                 &format!("{}/s{number}", self.slices()),
@@ -223,7 +223,11 @@ impl Scale {
 
     fn memory(&self) -> Result<()> {
         let status = self.lab.sh("cat /proc/$(cat /run/env.pid)/status")?;
-        for (field, what) in [("VmRSS:", "the agent's memory"), ("VmHWM:", "the agent's peak memory")] {
+        for (field, what) in [
+            ("VmRSS:", "the agent's memory"),
+            ("RssAnon:", "the agent's heap"),
+            ("VmHWM:", "the agent's peak memory"),
+        ] {
             let line = status.lines().find_map(|line| line.strip_prefix(field)).context(field)?;
             let size: u64 = line.trim_end_matches("kB").trim().parse()?;
             figure(self.step, what, format!("{} MiB", size >> 10));
