@@ -34,6 +34,15 @@ fn the_watches_recover_from_every_fault() -> Result<()> {
         });
         figure("watch", &format!("stale after {fault:?}"), format!("{:.1?}", began.elapsed()));
     }
+    // The server throttles its clients, or is not ready.
+    for (number, code) in (10..).zip([429, 503]) {
+        until("the node is healthy", TIMEOUT, || host.cli("status"))?;
+        cluster.api.fail("Service", Some(code));
+        cluster.apply(&Service::new(&format!("late{code}"), addresses::cluster_ip(number), 8080, Vec::new()));
+        wait_for("the outdated view is reported", TIMEOUT, || host.cli("status").is_err());
+        cluster.api.fail("Service", None);
+        until("the view is current", TIMEOUT, || host.cli(&format!("service show late{code}.default")))?;
+    }
     until("the node is healthy", TIMEOUT, || host.cli("status")).map(drop)
 }
 
