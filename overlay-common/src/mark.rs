@@ -58,6 +58,9 @@ pub const PUBLISHED_FROM_NODE: u32 = 0x7200_0000;
 /// An external client's packet that a router sent here for a VIP or an endpoint's own address.
 pub const ROUTED: u32 = 0x7300_0000;
 
+/// Set by `from_container` on a packet for the host that may open a connection there, and that has its backend already.
+pub const BALANCED: u32 = 0x7400_0000;
+
 /// The whole mark that the firewall rules of ABI 12 set for `PUBLISHED`; plus 1 for `ADMITTED`. Those rules stay in
 /// place during an upgrade, until the new programs are attached.
 const PUBLISHED_ABI_12: u32 = 0x6f76_0000;
@@ -214,7 +217,7 @@ mod tests {
             }
         }
         assert_eq!([PUBLISHED_ABI_12, PUBLISHED_ABI_12 | 1].map(firewall), [PUBLISHED, ADMITTED]);
-        assert!(![ANCHOR, PROBE, DECRYPTED, to_vtep(0), u32::MAX].into_iter().any(is_admitted));
+        assert!(![ANCHOR, BALANCED, PROBE, DECRYPTED, to_vtep(0), u32::MAX].into_iter().any(is_admitted));
     }
 
     #[test]

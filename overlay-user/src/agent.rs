@@ -82,6 +82,7 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
     let mut stop = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     preflight::check(&paths.pin_dir)?;
     preflight::disable_core_dumps();
+    preflight::raise_file_limit();
     let admins = Admins::resolve(&config.api.admins)?;
     select! {
         result = underlay::wait_for_underlay(&paths.state_dir, &mut config) => result?,

@@ -8,7 +8,6 @@ mod forwarding;
 mod install;
 pub(super) mod ports;
 mod rules;
-mod xdp;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +25,7 @@ use overlay_util::words::quoted;
 pub(super) use self::forwarding::check_forwarding;
 use self::{
     blocked::{ForwardMonitor, is_intended},
-    ports::{HostPorts, ReservedPorts, service_port},
+    ports::{HostPorts, ReservedPorts},
 };
 use super::{edge::Netfilter, endpoints::Bindings, health::Health};
 
@@ -177,7 +176,9 @@ impl Firewall {
         health: &mut Health,
     ) -> ApiResult<()> {
         let cluster = state.cluster().filter(|cluster| !cluster.published.contains_key(&at));
-        let Some(port) = cluster.and_then(|cluster| service_port(cluster, at, to)) else { return Ok(()) };
+        let Some(port) = cluster.and_then(|cluster| cluster.published_frontend(at, to)) else {
+            return Ok(());
+        };
         let acquired =
             self.ports.acquire(&port, bindings).map_err(|conflict| ports::explain(at, &conflict, state));
         // This is only a check, so the port is released again.
@@ -196,7 +197,7 @@ impl Firewall {
         if !cluster.services.contains_key(&to.service) {
             return Some("its service is gone".to_owned());
         }
-        let port = service_port(cluster, at, to);
+        let port = cluster.published_frontend(at, to);
         if !port.as_ref().is_some_and(|port| self.ports.is_forwarded(port))
             && let Some(reason) = self.ports.conflict(at)
         {

@@ -16,7 +16,7 @@ use overlay_util::words::list;
 use rustix::{
     fs::statfs,
     mount::{MountFlags, mount},
-    process::{Resource, Rlimit, setrlimit},
+    process::{Resource, Rlimit, getrlimit, setrlimit},
 };
 
 /// `BPF_FS_MAGIC`.
@@ -115,6 +115,12 @@ pub(super) fn disable_core_dumps() {
     if let Err(errno) = setrlimit(Resource::Core, none) {
         tracing::warn!(%errno, "cannot turn core dumps off");
     }
+}
+
+/// Each forwarded port takes a socket, so one range may exceed the usual soft limit of 1024 files.
+pub(super) fn raise_file_limit() {
+    let files = getrlimit(Resource::Nofile);
+    let _ports_fail_earlier = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 }
 
 /// Chooses between tcx and clsact for this kernel.

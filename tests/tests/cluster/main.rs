@@ -13,6 +13,7 @@ mod dns;
 mod faults;
 mod flows;
 mod full;
+mod host_ports;
 mod hostile;
 mod join;
 mod killed;

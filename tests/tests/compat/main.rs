@@ -11,6 +11,7 @@ mod api;
 mod chart;
 mod commands;
 mod dns;
+mod frontends;
 mod mixed;
 mod nat;
 mod policies;

@@ -2,6 +2,7 @@
 
 mod batch;
 mod compare;
+mod fields;
 mod intended;
 mod observe;
 mod site;
@@ -64,6 +65,7 @@ fn services_behave_as_with_kube_proxy() -> Result<()> {
             "{unexplained} unexplained differences; resume with `cargo xtask test kube-proxy --seed {seed}`"
         );
     }
+    fields::compare(&sites[0], &sites[1])?;
     let by_xdp = forwarded(&sites[1].cluster.lab.hosts[XDP_NODE], "xdp_tx");
     figure(NAME, "packets balanced by XDP", by_xdp);
     ensure!(by_xdp > 0, "no probe was balanced by XDP");

@@ -14,8 +14,6 @@ use serde_json::{Value, json};
 
 /// The ports of these exceed one netlink message.
 const SERVICES: u8 = 140;
-/// These are enough to need maps.
-const FEW: u8 = 12;
 
 fn external_ips(number: u8) -> [IpAddr; 2] {
     [Ipv4Addr::new(198, 18, 0, number).into(), Ipv6Addr::new(0xfd18, 0, 0, 0, 0, 0, 0, number.into()).into()]
@@ -35,8 +33,8 @@ fn no_chain_grows_with_the_ports() -> Result<()> {
     let web = cluster.add_pod(0, "web")?;
     let _backend = Backend::serve(&cluster.pod("web").netns, "web", 8080)?;
     let (node, mut lengths) = (addresses::node(0), Vec::new());
-    for numbers in [1..=1, 2..=FEW, FEW + 1..=SERVICES] {
-        for number in numbers.clone() {
+    for numbers in [1..=SERVICES / 10, SERVICES / 10 + 1..=SERVICES] {
+        for number in numbers {
             let endpoints = Vec::from_iter((number % 2 == 0).then(|| Endpoint::ready(web, Some(0))));
             let service =
                 Service::new(&format!("web{number}"), addresses::cluster_ip(number.into()), 8080, endpoints);
@@ -48,11 +46,9 @@ fn no_chain_grows_with_the_ports() -> Result<()> {
         }
         cluster.sync()?;
         lengths.push(longest_chain(&cluster)?);
-        if numbers.contains(&FEW) {
-            audit_repairs_nothing(&cluster)?;
-        }
     }
-    assert!(lengths[2] <= lengths[0], "{lengths:?}");
+    assert_eq!(lengths[0], lengths[1]);
+    audit_repairs_nothing(&cluster)?;
     cluster.outside.ip(&format!("route add 198.18.0.0/24 via {}", node.v4))?;
     cluster.outside.ip(&format!("route add fd18::/64 via {}", node.v6))?;
     for number in [1, 2, SERVICES - 1, SERVICES] {
@@ -68,7 +64,7 @@ fn no_chain_grows_with_the_ports() -> Result<()> {
 }
 
 fn audit_repairs_nothing(cluster: &Cluster) -> Result<()> {
-    assert!(cluster.node(0).run(&["nft", "list", "table", "inet", "overlay"])?.contains("vmap"));
+    assert!(cluster.node(0).run(&["nft", "list", "table", "inet", "overlay"])?.contains(" map {"));
     let audit = || cluster.lab.hosts[0].status().expect("a status")["audit"].take();
     let before = audit();
     cluster.node(0).run(&["nft", "add", "table", "inet", "other"])?;

@@ -1,6 +1,7 @@
 //! What the agent does on a node in place of kube-proxy and flannel, and beside the node's other software.
 
 mod firewall;
+mod frontends;
 
 use std::{
     io::{self, Write as _},

@@ -3,9 +3,9 @@
 
 use overlay_common::{
     DropReason,
-    header::Eth,
+    header::{Eth, protocol},
     map::{Connection, Fdb, Port},
-    mark,
+    mark, tcp,
 };
 
 use crate::{
@@ -117,8 +117,26 @@ stage!(
         }
         if is_tracked {
             conntrack::translate(pkt, cx)?;
+            if cx.get()?.hop.fdb.flags() & Fdb::HOST != 0 {
+                mark_balanced(pkt, cx)?;
+            }
         }
         rewrite(pkt, cx).map(|()| Rewritten::ForHop)
+    }
+);
+
+stage!(
+    /// Keeps the host from translating a connection to a backend again.
+    #[symbol(decide_balanced)]
+    fn mark_balanced(pkt: &mut Skb, cx: &mut ContextCell) -> Result<(), DropReason> {
+        let tracking = &cx.get()?.tracking;
+        let may_open = tracking.key().protocol != protocol::TCP || tcp::is_syn(tracking.headers.flags);
+        if may_open
+            && tracking.connection().flags & (Connection::SERVICE | Connection::REPLY) == Connection::SERVICE
+        {
+            pkt.set_mark(mark::BALANCED);
+        }
+        Ok(())
     }
 );
 

@@ -4,17 +4,12 @@
 //! A packet that our rules accept still traverses the administrator's chains, and a drop in any chain is final
 //! (`nf_hook_slow`). So these rules never override the administrator's.
 
-use std::{
-    io,
-    net::{IpAddr, SocketAddr},
-};
+use std::{io, net::IpAddr};
 
 use ipnet::IpNet;
 use netlink_packet_netfilter::NetfilterProtoFamily;
-use overlay_model::{
-    cluster::{NodePort, Protocol},
-    tables::policy::DenyExemptions,
-};
+pub use overlay_model::cluster::Translation;
+use overlay_model::{cluster::NodePort, tables::policy::DenyExemptions};
 use rustix::io::Errno;
 
 mod attributes;
@@ -34,6 +29,7 @@ mod nat;
 mod others;
 mod rule;
 mod selective;
+mod set;
 mod standby;
 pub mod trace;
 mod transit;
@@ -112,8 +108,8 @@ pub struct Interface {
     pub mesh_ports: Vec<NodePort>,
     /// If containers reach every port of the host instead of only the `allowed` ones: the exceptions.
     pub closed_ports: Option<Vec<NodePort>>,
-    /// The VIPs whose backends would take some external clients for neighbours, each with a subnet of those clients. They
-    /// are masqueraded.
+    /// The VIPs whose backends would not reply to some external clients through their gateway, each with a subnet of those
+    /// clients. They are masqueraded.
     pub masqueraded_clients: Vec<(IpAddr, IpNet)>,
     /// Whether its containers and those of other networks reach each other's ports at the host's addresses.
     pub shares_ports: bool,
@@ -125,28 +121,8 @@ pub struct Interface {
     pub logs_drops: bool,
     /// The families that the host forwards only for our networks. It suffices that one interface has them.
     pub no_transit: Vec<NoTransit>,
-}
-
-/// A DNAT rule from a host port to a container or service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Translation {
-    /// The transport protocol.
-    pub protocol: Protocol,
-    /// A host address or a Service's external IP; `None` for every host address except loopback.
-    pub address: Option<IpAddr>,
-    /// The host port.
-    pub port: u16,
-    /// The target address and port.
-    pub to: SocketAddr,
-    /// The source range that the rule applies to; `None` for all clients.
-    pub from: Option<IpNet>,
-}
-
-impl Translation {
-    /// Whether only the host itself can reach the port.
-    fn is_loopback(&self) -> bool {
-        self.address.is_some_and(|address| address.is_loopback())
-    }
+    /// The source address that clients at 127.0.0.1 get; `None` leaves the choice to the kernel.
+    pub loopback_source: Option<IpAddr>,
 }
 
 /// Identifies the contents of the table.
@@ -204,7 +180,7 @@ impl Rules {
     /// The interfaces that a port on a loopback address is forwarded through. They need `route_localnet`.
     pub fn loopback_interfaces(&self) -> impl Iterator<Item = &Interface> {
         self.interfaces.iter().filter(|iface| {
-            let mut ports = self.translations.iter().filter(|port| port.is_loopback());
+            let mut ports = self.translations.iter().filter(|port| port.is_loopback() && port.to.is_ipv4());
             ports.any(|port| iface.subnets.iter().any(|subnet| subnet.contains(&port.to.ip())))
         })
     }

@@ -211,16 +211,24 @@ impl fmt::Display for Process {
 impl Process {
     /// The process that owns a socket; `None` if it is not visible to us or the socket belongs to the kernel.
     pub fn of(inode: Inode) -> Option<Self> {
-        let link = format!("socket:[{inode}]");
-        let has_it = |pid: &u32| {
-            let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-            open.filter_map(|file| fs::read_link(file.path()).ok()).any(|to| to.as_os_str() == link.as_str())
-        };
         let all = fs::read_dir("/proc").ok()?.flatten();
-        let pid = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(has_it)?;
+        let pid = all
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .find(|pid: &u32| has_socket(pid, inode))?;
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
         Some(Self { name: name.trim_end().to_owned(), pid })
     }
+}
+
+/// Whether this process has a socket.
+pub fn is_own_socket(inode: Inode) -> bool {
+    has_socket("self", inode)
+}
+
+fn has_socket(process: impl fmt::Display, inode: Inode) -> bool {
+    let link = format!("socket:[{inode}]");
+    let open = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+    open.filter_map(|file| fs::read_link(file.path()).ok()).any(|to| to.as_os_str() == link.as_str())
 }
 
 #[cfg(test)]

@@ -225,7 +225,8 @@ impl NodeFacts {
                 Nat::new(vteps, Some(ip.ok_or_else(|| invalid(PUBLIC_ADDRESS, text))?))
             }
         };
-        Ok(Some(member(name, vteps, key, nat)))
+        let addresses = self.internal_ips.iter().copied().filter(|ip| !vteps.contains(*ip)).collect();
+        Ok(Some(Node { addresses, ..member(name, vteps, key, nat) }))
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use kube::api::Object;
 use overlay_model::cluster::{Frontend, Protocol, Service};
+use overlay_util::words::quoted;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,6 +19,9 @@ use super::{
 
 /// The default `sessionAffinity: ClientIP` timeout, in seconds.
 const DEFAULT_AFFINITY_SECONDS: u64 = 3 * 60 * 60;
+
+/// The annotation that masquerades the clients of a Service's node ports and external addresses.
+const MASQUERADE: &str = "overlay/masquerade";
 
 pub(super) type ServiceObject = Object<Spec, Value>;
 
@@ -65,13 +69,22 @@ fn port(number: i32) -> Option<u16> {
 pub(super) struct ServiceFacts {
     /// Empty for headless and `ExternalName` services.
     vips: Vec<IpAddr>,
-    ports: Vec<Port>,
+    ports: Box<[Port]>,
     external: Vec<(IpAddr, Option<IpNet>)>,
     affinity: u32,
     /// Whether the internal and the external traffic policy are `Local`.
     internal_is_local: bool,
     external_is_local: bool,
     pub(super) health_check_port: Option<u16>,
+    masquerades: bool,
+    pub(super) fault: Option<Box<Fault>>,
+}
+
+/// What a Service asks for and does not get.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Fault {
+    pub(super) uid: String,
+    pub(super) message: String,
 }
 
 impl Watched for ServiceObject {
@@ -85,25 +98,41 @@ impl Watched for ServiceObject {
         let seconds = spec.session_affinity_config["clientIP"]["timeoutSeconds"]
             .as_u64()
             .unwrap_or(DEFAULT_AFFINITY_SECONDS);
+        let masquerade = self.metadata.annotations.unwrap_or_default().remove(MASQUERADE);
+        let status = self.status.unwrap_or_default();
+        let (external, uid) = (external(&spec, &status), self.metadata.uid.unwrap_or_default());
+        let closed = balancer_ips(&status).find(|ip| external.iter().all(|(open, _)| open != ip));
+        let fault = match masquerade.as_deref() {
+            None | Some("true" | "false") => closed.map(|ip| {
+                format!("{ip} admits no client, because loadBalancerSourceRanges has no range of its family; add one")
+            }),
+            Some(other) => Some(format!("the annotation {MASQUERADE} is {}; write true or false", quoted(other))),
+        };
         Facts::Service(ServiceFacts {
+            masquerades: masquerade.is_some_and(|value| value == "true"),
+            fault: fault.map(|message| Box::new(Fault { uid, message })),
             vips: vips.iter().filter_map(|text| unicast(text)).collect(),
-            external: external(&spec, &self.status.unwrap_or_default()),
+            external,
             affinity: if spec.session_affinity == "ClientIP" { seconds as u32 } else { 0 },
             internal_is_local: spec.internal_traffic_policy == "Local",
             external_is_local: spec.external_traffic_policy == "Local",
             health_check_port: port(spec.health_check_node_port),
-            ports: spec.ports,
+            ports: spec.ports.into(),
         })
     }
+}
+
+fn balancer_ips(status: &Value) -> impl Iterator<Item = IpAddr> {
+    let balancers = status["loadBalancer"]["ingress"].as_array().into_iter().flatten();
+    // With `ipMode: Proxy` the load balancer sends to node ports, and traffic to its address must reach it.
+    let direct = balancers.filter(|balancer| balancer["ipMode"] != "Proxy");
+    direct.filter_map(|balancer| unicast(balancer["ip"].as_str()?))
 }
 
 /// The external IPs and load balancer IPs of a service, each with its allowed source range.
 fn external(spec: &Spec, status: &Value) -> Vec<(IpAddr, Option<IpNet>)> {
     let mut all: Vec<_> = spec.external_ips.iter().filter_map(|text| Some((unicast(text)?, None))).collect();
-    let balancers = status["loadBalancer"]["ingress"].as_array().into_iter().flatten();
-    // With `ipMode: Proxy` the load balancer sends to node ports, and traffic to its address must reach it.
-    let direct = balancers.filter(|balancer| balancer["ipMode"] != "Proxy");
-    for ip in direct.filter_map(|balancer| unicast(balancer["ip"].as_str()?)) {
+    for ip in balancer_ips(status) {
         if spec.load_balancer_source_ranges.is_empty() {
             all.push((ip, None));
         }
@@ -119,8 +148,15 @@ impl ServiceFacts {
     /// The service as implemented on a node, or `None` if it has no VIP.
     pub(super) fn for_node(&self, node: Location<'_>, slices: &[&SliceFacts]) -> Option<Service> {
         let ports = self.vips.iter().flat_map(|vip| self.ports.iter().map(move |port| (*vip, port)));
-        let frontends = ports.filter_map(|(vip, port)| self.frontend(vip, port, node, slices)).collect();
-        (!self.vips.is_empty()).then(|| Service { vips: self.vips.clone(), frontends, ..Service::default() })
+        // A frontend is large, and most Services have one.
+        let mut frontends = Vec::with_capacity(self.vips.len() * self.ports.len());
+        frontends.extend(ports.filter_map(|(vip, port)| self.frontend(vip, port, node, slices)));
+        (!self.vips.is_empty()).then(|| Service {
+            vips: self.vips.clone(),
+            frontends,
+            masquerades: self.masquerades,
+            ..Service::default()
+        })
     }
 
     /// The internal traffic policy governs only the `ClusterIP`, and the external one only clients outside the cluster.

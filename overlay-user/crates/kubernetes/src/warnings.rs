@@ -1,5 +1,5 @@
-//! Posts warning events: on each `NetworkPolicy` that is invalid or not enforced, and on this Node while pods are stranded
-//! or have too many rules.
+//! Posts warning events: on each `NetworkPolicy` that is invalid or not enforced, on each Service that is not served as it
+//! asks, and on this Node while pods are stranded or have too many rules.
 
 use std::{
     collections::BTreeSet,
@@ -19,6 +19,7 @@ use super::{
     Kubernetes,
     announce::now,
     client::{Backoff, Server, has_status},
+    service::Fault,
     view::View,
 };
 
@@ -26,7 +27,7 @@ use super::{
 const PERIOD: u64 = 60 * 60;
 /// Maximum interval between checks for a new period.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// Number of nodes that post the events of policies, in case some are down. They use the same event names, so only one succeeds.
+/// Number of nodes that post the events of policies and Services, in case some are down. They use the same event names, so only one succeeds.
 const WRITERS: usize = 3;
 
 /// One event.
@@ -69,7 +70,7 @@ pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let mut writers = view.objects.nodes().filter(|(_, node)| node.is_up).take(WRITERS);
     let is_writer = writers.any(|(name, _)| name == view.name);
     let enforces = view.stage().enforces();
-    let policies = view.objects.policies().filter(|_| is_writer).filter_map(|(key, facts)| {
+    let policies = view.objects.policies().filter_map(|(key, facts)| {
         let (id, reason, message) = if enforces {
             (format!("{}.invalid", facts.uid), "InvalidPolicy", facts.fault.clone()?)
         } else {
@@ -85,6 +86,11 @@ pub(super) fn warnings(view: &View) -> Vec<Warning> {
         });
         Some(Warning { id, namespace: key.namespace.clone(), object, reason, message })
     });
+    let services = view.objects.services().filter_map(|(key, facts)| {
+        let Fault { uid, message } = facts.fault.as_deref()?.clone();
+        let object = json!({ "apiVersion": "v1", "kind": "Service", "namespace": key.namespace, "name": key.name, "uid": uid });
+        Some(Warning { id: uid, namespace: key.namespace.clone(), object, reason: "InvalidService", message })
+    });
     let on_node = |id, reason, problem: Problem| Warning {
         id,
         namespace: "default".to_owned(),
@@ -96,7 +102,11 @@ pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let stranded = view.stranded_pods().map(|problem| on_node(view.name.clone(), "PodCIDRChanged", problem));
     let overflow =
         view.overflow.clone().map(|problem| on_node(format!("{}.rules", view.name), "TooManyRules", problem));
-    stranded.into_iter().chain(overflow).chain(policies).collect()
+    let mut all: Vec<_> = stranded.into_iter().chain(overflow).collect();
+    if is_writer {
+        all.extend(policies.chain(services));
+    }
+    all
 }
 
 async fn post(server: &Server, warning: &Warning, period: u64) -> kube::Result<()> {

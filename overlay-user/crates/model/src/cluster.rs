@@ -26,6 +26,7 @@ pub mod incremental;
 mod name;
 mod network;
 mod node;
+mod node_frontend;
 mod parse;
 mod pod_cidr;
 pub mod policy;
@@ -54,6 +55,7 @@ pub use self::{
     identity::{ComposeService, Identity, LabelHash, MAX_ALIASES, check_dns_name},
     name::{MAX_NAME_LENGTH, check_name},
     node::MAX_NODE_ADDRESSES,
+    node_frontend::{Destination, FrontendKind, NodeFrontend, Translation},
     pod_cidr::{InvalidPodCidr, PodCidr, PodCidrs},
     published::{NodePort, PUBLISH_LABEL, PublishError, Published, check_published},
     request::{EndpointRequest, InvalidAddress},

@@ -49,6 +49,7 @@ pub use self::{
     echo::{FLOWS, Quality},
     identity::{Responder, node_id},
     path::{PathStatus, ProbeSpec},
+    socket::SOURCE_PORTS,
 };
 
 /// Interval of the check for due probe rounds.

@@ -5,6 +5,7 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket as Unready},
+    ops::RangeInclusive,
     task::Poll,
 };
 
@@ -31,6 +32,9 @@ use super::{
 const UDP_NO_CHECK6_RX: libc::c_int = 102;
 /// `UDP_NO_CHECK6_TX`: send IPv6 datagrams with a zero UDP checksum.
 const UDP_NO_CHECK6_TX: libc::c_int = 101;
+
+/// The source ports of probes, which IANA has not assigned. People publish whole ranges of the ephemeral ports for RTP and TURN.
+pub const SOURCE_PORTS: RangeInclusive<u16> = 4805..=4826;
 
 /// The bytes of a reply that are read.
 pub(super) const REPLY: usize = VXLAN + Probe::LEN;
@@ -286,9 +290,14 @@ async fn receive(sockets: impl Iterator<Item = &UdpSocket> + Clone) -> ([u8; REP
     .await
 }
 
+/// Binds the first free one of the source ports, or else an ephemeral port.
+fn bind_source<T, E>(bind: impl Fn(u16) -> Result<T, E>) -> Result<T, E> {
+    SOURCE_PORTS.into_iter().map(&bind).find(Result::is_ok).unwrap_or_else(|| bind(0))
+}
+
 /// Opens a socket that never fragments, so that a probe above the path MTU is lost.
 pub(super) fn open_mtu_socket(ip: IpAddr) -> io::Result<UdpSocket> {
-    let socket = Unready::bind((ip, 0))?;
+    let socket = bind_source(|port| Unready::bind((ip, port)))?;
     socket.set_nonblocking(true)?;
     if ip.is_ipv4() {
         set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE)?;
@@ -308,7 +317,7 @@ fn open_tunnel_socket(tunnel: &Tunnel) -> io::Result<Unready> {
     setsockopt(&socket, Transparent, &true)?;
     setsockopt(&socket, NoCheck, &true)?;
     setsockopt(&socket, UnicastIf, &tunnel.device.0.to_be())?;
-    bind(&socket, &SocketAddr::from((tunnel.source, 0)))?;
+    bind_source(|port| bind(&socket, &SocketAddr::from((tunnel.source, port))))?;
     Ok(socket.into())
 }
 
@@ -321,7 +330,7 @@ fn open_direct_socket(ip: IpAddr) -> io::Result<UdpSocket> {
 
 /// Opens a socket whose datagrams are checksummed and then encapsulated.
 fn open_checksum_socket(ip: IpAddr) -> io::Result<UdpSocket> {
-    let socket = Unready::bind((ip, 0))?;
+    let socket = bind_source(|port| Unready::bind((ip, port)))?;
     socket.set_nonblocking(true)?;
     setsockopt(&socket, Mark, &mark::PROBE)?;
     UdpSocket::from_std(socket)

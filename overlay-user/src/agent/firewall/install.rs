@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use overlay_host::{
-    firewall::{FirewallError, Interface, RuleChange, Rules},
+    firewall::{FirewallError, RuleChange, Rules},
     forwarding::Family,
 };
 use overlay_model::{
@@ -15,7 +15,7 @@ use overlay_model::{
     },
 };
 
-use super::{Firewall, forwarding, xdp};
+use super::{Firewall, forwarding};
 use crate::agent::{edge::Netfilter, endpoints::Bindings, health::Health, reconciler::Findings};
 
 /// The problems that `ensure` reports and clears.
@@ -34,7 +34,7 @@ impl Firewall {
             ))
             || self.applied.as_ref().is_none_or(|rules| {
                 *rules != self.desired_rules(state, bindings)
-                    || self.balanced != self.balanced_ports(rules, state, bindings)
+                    || self.balanced != self.balanced_ports(rules, state)
             })
     }
 
@@ -102,7 +102,7 @@ impl Firewall {
         let problem =
             if is_installed { forwarding::problem(&*self.kernel, families, state, &rules) } else { None };
         health.update(ProblemCode::NotForwarding, problem);
-        self.balanced = self.balanced_ports(&rules, state, bindings);
+        self.balanced = self.balanced_ports(&rules, state);
         let xdp_ports = if is_installed { self.balanced.clone() } else { PublishedPorts::new() };
         self.translations = rules.translations.iter().copied().collect();
         self.applied = Some(rules);
@@ -154,9 +154,9 @@ impl Firewall {
     }
 
     /// The ports that the programs balance while these rules are installed.
-    fn balanced_ports(&self, rules: &Rules, state: &State, bindings: &Bindings) -> PublishedPorts {
+    fn balanced_ports(&self, rules: &Rules, state: &State) -> PublishedPorts {
         if self.is_bypassed && !rules.translations.is_empty() {
-            xdp::ports(&rules.translations, state, bindings)
+            state.balanced_ports(&rules.translations)
         } else {
             PublishedPorts::new()
         }
@@ -177,9 +177,9 @@ impl Firewall {
 
 /// Turns `route_localnet` on for the interfaces that need it, or off for the others. Returns the first error.
 fn set_route_localnet(kernel: &dyn Netfilter, rules: &Rules, is_on: bool) -> anyhow::Result<()> {
-    let is_needed = |interface: &Interface| rules.loopback_interfaces().any(|other| other == interface);
+    let needed: BTreeSet<_> = rules.loopback_interfaces().map(|interface| &interface.device).collect();
     let mut result = Ok(());
-    for interface in rules.interfaces.iter().filter(|interface| is_needed(interface) == is_on) {
+    for interface in rules.interfaces.iter().filter(|interface| needed.contains(&interface.device) == is_on) {
         result = result.and(kernel.set_route_localnet(&interface.device, is_on));
     }
     result

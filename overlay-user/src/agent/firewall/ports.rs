@@ -8,15 +8,14 @@ mod endpoint;
 mod request;
 mod table;
 
-use std::{
-    collections::BTreeMap,
-    io, mem,
-    net::{Ipv4Addr, SocketAddr},
-};
+use std::{collections::BTreeMap, io, mem};
 
 use overlay_host::{firewall::Translation, host_ports::Process};
 use overlay_model::{
-    cluster::{Cluster, EndpointId, NodePort, PUBLISH_LABEL, Protocol, PublishError, Published},
+    cluster::{
+        Cluster, Destination, EndpointId, FrontendKind, NodeFrontend, NodePort, PUBLISH_LABEL, Protocol,
+        PublishError,
+    },
     problem::{Problem, ProblemCode},
     tables::state::State,
 };
@@ -25,10 +24,6 @@ use rustix::io::Errno;
 
 pub(in crate::agent) use self::endpoint::{local_endpoint, parse_request};
 use self::table::{Conflict, PortTable};
-pub(super) use self::{
-    endpoint::endpoint_ports,
-    table::{Destination, HostPort},
-};
 use crate::agent::{
     edge::{Netfilter, Reserve},
     endpoints::Bindings,
@@ -74,11 +69,13 @@ pub(in crate::agent) struct HostPorts {
     table: PortTable,
     blocked: BTreeMap<NodePort, Blocked>,
     reserved: ReservedPorts,
+    /// Names the clients that a forwarded port does not serve.
+    pub(in crate::agent) note: Option<Problem>,
 }
 
 impl HostPorts {
     pub(super) fn new(reserved: ReservedPorts, reserve: Reserve) -> Self {
-        Self { table: PortTable::new(reserve), blocked: BTreeMap::new(), reserved }
+        Self { table: PortTable::new(reserve), blocked: BTreeMap::new(), reserved, note: None }
     }
 
     pub(in crate::agent) fn reserve_for_engine(&mut self, port: Option<(u16, &'static str)>) {
@@ -90,8 +87,17 @@ impl HostPorts {
     }
 
     /// Whether a port is forwarded to its destination.
-    pub(super) fn is_forwarded(&self, port: &HostPort) -> bool {
-        self.table.is_forwarded(port)
+    pub(super) fn is_forwarded(&self, port: &NodeFrontend) -> bool {
+        port.kind == FrontendKind::NodePort || self.table.is_forwarded(port)
+    }
+
+    /// The DNAT rules that a frontend gets on this host.
+    pub(super) fn translations(&self, port: &NodeFrontend) -> Vec<Translation> {
+        if !self.is_forwarded(port) {
+            return Vec::new();
+        }
+        let loopback = port.loopback_translations().filter(|rule| !self.table.has_server(rule));
+        port.translations.iter().copied().chain(loopback).collect()
     }
 
     /// Whether any port is forwarded to an endpoint.
@@ -111,7 +117,7 @@ impl HostPorts {
 
     /// Whether a service has a published port that no sync has tried yet, or has given up a blocked one.
     pub(super) fn is_outdated(&self, state: &State) -> bool {
-        let ports = state.cluster().map(service_ports).unwrap_or_default();
+        let ports: Vec<_> = state.cluster().into_iter().flat_map(Cluster::published_frontends).collect();
         ports.iter().any(|port| !self.is_forwarded(port) && self.conflict(port.at).is_none())
             || self.blocked.iter().any(|(at, blocked)| {
                 matches!(blocked.to, Destination::Service(_)) && !ports.iter().any(|port| port.at == *at)
@@ -128,14 +134,13 @@ impl HostPorts {
         health: &mut Health,
     ) {
         let Some(cluster) = state.cluster() else { return };
-        let (services, endpoints) = (service_ports(cluster), endpoint_ports(cluster, bindings));
-        let all = || services.iter().flat_map(|port| port.translations.iter().copied()).collect::<Vec<_>>();
+        let ports = frontends(cluster, bindings);
+        let all = || cluster.published_frontends().flat_map(|port| port.translations).collect::<Vec<_>>();
         let inherited =
             previous.and_then(|table| table.installed_translations(&all()).ok()).unwrap_or_default();
-        // A container got its port while no service had it, so the container keeps it.
-        self.table.retain(services.iter().chain(&endpoints));
+        self.table.retain(ports.iter().rev());
         let before = mem::take(&mut self.blocked);
-        for port in endpoints.iter().chain(&services) {
+        for port in &ports {
             let Err(conflict) = self.acquire(port, bindings) else { continue };
             let keep_forwarding = match (&port.to, &conflict) {
                 (_, Conflict::Forwarded(_)) | (Destination::Service(_), Conflict::Reserved(_)) => false,
@@ -152,28 +157,49 @@ impl HostPorts {
             let (to, is_forwarded) = (port.to.clone(), self.is_forwarded(port));
             self.blocked.insert(port.at, Blocked { to, is_forwarded, conflict, reason });
         }
+        self.table.forget_sockets();
         health.update(ProblemCode::PortTaken, self.problem(state));
+        let mut limits = ports.iter().filter_map(|port| self.limit(port, state));
+        self.note = limits
+            .next()
+            .map(|first| Problem::new(ProblemCode::PortLimited, first + &and_more(limits.count())));
     }
 
-    /// Assigns a port to its destination, if the port is free.
-    pub(super) fn acquire(&mut self, port: &HostPort, bindings: &Bindings) -> Result<(), Conflict> {
+    /// Assigns a port to its destination, unless it conflicts with another frontend or with a socket of the host.
+    pub(super) fn acquire(&mut self, port: &NodeFrontend, bindings: &Bindings) -> Result<(), Conflict> {
         // Podman binds its containers' ports itself, so the agent must not bind the ports of a runtime's attachment.
         let is_attachment = matches!(&port.to, Destination::Endpoint(id) if bindings.is_attachment(id));
         match self.reserved.user(port.at) {
+            // The API server allocates these, and kube-proxy reserves none either.
+            _ if port.kind == FrontendKind::NodePort => Ok(()),
             Some(user) => Err(Conflict::Reserved(user)),
-            None if is_attachment || port.is_mesh => self.table.take_unbound(port),
-            None => self.table.take(port),
+            None => self.table.take(port, !is_attachment && port.kind != FrontendKind::Mesh),
         }
+    }
+
+    /// Names the clients that a frontend does not serve, if there are any.
+    fn limit(&self, port: &NodeFrontend, state: &State) -> Option<String> {
+        let why = if let Some(rule) = port.loopback_translations().find(|rule| self.table.has_server(rule)) {
+            format!("at {} it stays with the server that was listening there", rule.address?)
+        } else if port.translations.is_empty() {
+            "the container has no address in the family of its host IP".to_owned()
+        } else if port.translations.iter().any(|rule| rule.is_loopback() && rule.to.is_ipv6()) {
+            "at ::1 it serves only clients that are bound to another address".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!(
+            "port {} of this host is published for {}, but {why}",
+            port.at,
+            describe(&port.to, state)
+        ))
     }
 
     /// Describes the first blocked port.
     fn problem(&self, state: &State) -> Option<Problem> {
         let (at, Blocked { to, is_forwarded, reason, .. }) = self.blocked.first_key_value()?;
         let effect = if *is_forwarded { "though it is forwarded to" } else { "so it is not forwarded to" };
-        let more = match self.blocked.len() {
-            1 => String::new(),
-            count => format!(" (and {} more)", count - 1),
-        };
+        let more = and_more(self.blocked.len() - 1);
         let published = state.cluster().and_then(|cluster| cluster.published.get(at));
         let label =
             match published.filter(|published| published.managed && !published.is_mesh() && !is_forwarded) {
@@ -223,41 +249,17 @@ fn describe(to: &Destination, state: &State) -> String {
     }
 }
 
-/// Where a port is open on loopback. Debian and Ubuntu resolve the hostname to the second. Other addresses
-/// stay with their listeners, such as systemd-resolved.
-const LOOPBACK: [Ipv4Addr; 2] = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 1, 1)];
-
-/// The rules that open a port of all addresses on loopback too. IPv6 has no `route_localnet`.
-pub(super) fn at_loopback(port: Translation) -> impl Iterator<Item = Translation> {
-    LOOPBACK
-        .into_iter()
-        .filter(move |_| port.to.is_ipv4() && port.address.is_none())
-        .map(move |ip| Translation { address: Some(ip.into()), ..port })
+fn and_more(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" (and {count} more)") }
 }
 
-/// The host ports of all published services.
-pub(super) fn service_ports(cluster: &Cluster) -> Vec<HostPort> {
-    cluster.published.iter().filter_map(|(at, to)| service_port(cluster, *at, to)).collect()
-}
-
-/// The host port of a published service. `None` if no VIP of the service can reply to external clients.
-pub(super) fn service_port(cluster: &Cluster, at: NodePort, to: &Published) -> Option<HostPort> {
-    let network = cluster.networks.get(to.service.network())?;
-    let vips = &cluster.services.get(&to.service)?.vips;
-    let translations = vips.iter().filter(|vip| network.has_return_path(vip.is_ipv4())).map(|vip| {
-        let to = SocketAddr::new(*vip, cluster.vip_port(at, to));
-        Translation { protocol: at.protocol, address: None, port: at.port, to, from: None }
-    });
-    let mut translations: Vec<Translation> = translations.collect();
-    if to.is_mesh() || network.forwarding {
-        translations.extend(translations.clone().into_iter().flat_map(at_loopback));
-    }
-    (!translations.is_empty()).then(|| HostPort {
-        at,
-        to: Destination::Service(to.service.clone()),
-        translations,
-        is_mesh: to.is_mesh(),
-    })
+/// All frontends of this node.
+pub(super) fn frontends(cluster: &Cluster, bindings: &Bindings) -> Vec<NodeFrontend> {
+    cluster.frontends(bindings.forwarded_ports().into_iter().flat_map(|(id, ports)| {
+        ports
+            .into_iter()
+            .filter_map(move |port| cluster.host_port_frontend(id, port, bindings.is_attachment(id)))
+    }))
 }
 
 #[cfg(test)]

@@ -51,6 +51,7 @@ impl Agent {
             .chain(self.dns.redirects.failure.clone())
             .chain(self.label_ports.iter().cloned())
             .chain(self.unannounced_ports())
+            .chain(self.firewall.ports_mut().note.clone())
             .chain(self.underlay.nat_note(state))
             .chain(self.underlay.silent_nodes.clone())
             .chain(self.engine.note())

@@ -7,9 +7,10 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_api::types::{
-    EndpointInfo, Flow, FlowVerdict, NodeInfo, NodeState, Problem, Retransmitted, TraceReport, TraceStart,
-    TracedPacket,
+    EndpointInfo, Flow, FlowVerdict, NodeInfo, NodeState, Problem, Retransmitted, Status, TraceReport,
+    TraceStart, TracedPacket,
 };
+use overlay_host::firewall::OWN_DEVICES;
 use overlay_model::problem::ProblemCode;
 use overlay_util::words::{list, quoted};
 use tokio::time::sleep;
@@ -92,6 +93,11 @@ pub(super) async fn run(
         );
         cause = Problem::new(ProblemCode::SubnetInUse.as_str(), message, ProblemCode::SubnetInUse.remedy());
     }
+    if cause.code != cause::REACHED
+        && agents.home.get::<Status>("/v1/status").await?.source.engine == "kubernetes"
+    {
+        cause = at_node_port(cause, client, &report);
+    }
     let to = service.map_or_else(|| to.clone(), |service| format!("{} at {to}", service.name));
     let mut found = Explanation::new(format!("{client}, an external client"), to, cause);
     if found.is_reached() && !report.untraced.is_empty() {
@@ -168,6 +174,27 @@ fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &
             format!("run `overlay flows --cluster --follow --from {client}`"),
         ),
     }
+}
+
+/// Adds what only Kubernetes explains. Its agents cannot trace inside a pod.
+fn at_node_port(cause: Problem, client: IpAddr, report: &TraceReport) -> Problem {
+    let is_forwarded = report
+        .packets
+        .iter()
+        .filter_map(|packet| packet.output.as_ref())
+        .any(|device| device.starts_with(OWN_DEVICES));
+    if client.is_loopback() && !is_forwarded {
+        let message = format!("{}; NodePorts are closed at loopback addresses", cause.message);
+        return Problem::new(&cause.code, message, "connect to another address of the node");
+    }
+    if is_forwarded && ["no_reply", "reply_misrouted"].contains(&cause.code.as_str()) {
+        let remedy = format!(
+            "if the pod routes {client} through a second interface or a VPN, run `kubectl annotate service NAME overlay/masquerade=true`; otherwise {}",
+            cause.fix
+        );
+        return Problem::new(&cause.code, cause.message, remedy);
+    }
+    cause
 }
 
 /// The reply has left the node, and the server retransmits.

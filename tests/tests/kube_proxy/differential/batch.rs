@@ -19,6 +19,8 @@ const PROBES: usize = 100;
 const PROBES_PER_SERVICE: usize = 5;
 /// The number of address blocks that batches take turns with.
 const BLOCKS: u16 = 50;
+/// Each Service at the address of a node has a port of its own.
+const FIRST_NODE_ADDRESS_PORT: u16 = 2000;
 pub(super) const MAX_ENDPOINTS: usize = 3;
 /// Request sizes in bytes.
 const SIZES: [usize; 6] = [SMALL, SMALL, SMALL, FITS_MTU, BETWEEN_MTUS, FRAGMENTED];
@@ -71,7 +73,16 @@ impl Batch {
         let mut batch =
             Self { block: (seed % u64::from(BLOCKS)) as u16, services: Vec::new(), probes: Vec::new() };
         while batch.probes.len() < PROBES {
-            batch.add_service(&mut random);
+            let before = spec(&mut random);
+            batch.add_service(&mut random, before);
+        }
+        for node in 0..NODES {
+            let before = at_node(
+                &mut random,
+                node,
+                FIRST_NODE_ADDRESS_PORT + batch.block * NODES as u16 + node as u16,
+            );
+            batch.add_service(&mut random, before);
         }
         batch
     }
@@ -82,7 +93,12 @@ impl Batch {
 
     pub(super) fn allocation(&self, service: usize) -> Allocation {
         let Generated { before, entry, .. } = &self.services[service];
-        Allocation::new(self.block, service, before.kind, *entry)
+        let own = Allocation::new(self.block, service, before.kind, *entry);
+        before.at_node.map_or(own, |(node, port)| Allocation {
+            external_ips: addresses::node(node),
+            port,
+            ..own
+        })
     }
 
     pub(super) fn destination(&self, probe: &Probe) -> SocketAddr {
@@ -104,10 +120,9 @@ impl Batch {
         }
     }
 
-    fn add_service(&mut self, random: &mut Random) {
-        let before = spec(random);
-        let generated =
-            Generated { after: change(random, before.clone()), before, entry: index(random, NODES) };
+    fn add_service(&mut self, random: &mut Random, before: Spec) {
+        let (after, entry) = (change(random, before.clone()), index(random, NODES));
+        let generated = Generated { after, entry: before.at_node.map_or(entry, |(node, _)| node), before };
         let service = self.services.len();
         let mut probes: Vec<_> =
             (0..PROBES_PER_SERVICE).map(|_| probe(random, service, &generated.before)).collect();
@@ -157,7 +172,21 @@ fn spec(random: &mut Random) -> Spec {
         hints: if one_in(random, 3) { pick(random, &hints) } else { Hints::None },
         target_port: pick(random, &[BOUND_PORT, WILDCARD_PORT]),
         endpoints: endpoints(random),
+        at_node: None,
     }
+}
+
+/// A Service whose external address is a node's. Mostly, that node is also an endpoint, on the same port.
+fn at_node(random: &mut Random, node: usize, port: u16) -> Spec {
+    let kind = pick(random, &[Kind::ExternalIp, Kind::LoadBalancer]);
+    let mut spec = Spec { kind, affinity: false, at_node: Some((node, port)), ..spec(random) };
+    if !one_in(random, 4) {
+        spec.target_port = port;
+        spec.endpoints.retain(|(place, _)| *place != Place::Node(node));
+        spec.endpoints.insert(0, (Place::Node(node), Readiness::Ready));
+        spec.endpoints.truncate(MAX_ENDPOINTS);
+    }
+    spec
 }
 
 fn endpoints(random: &mut Random) -> Vec<(Place, Readiness)> {

@@ -65,7 +65,7 @@ pub(super) struct Row {
     pub(super) applies: fn(&Case<'_>) -> bool,
 }
 
-pub(super) const INTENDED: [Row; 12] = [
+pub(super) const INTENDED: [Row; 14] = [
     Row { case: "A node or an external client reaches a pod", applies: keeps_the_client_address },
     Row { case: "A pod reaches itself", applies: hairpins_from_the_service_address },
     Row {
@@ -96,7 +96,36 @@ pub(super) const INTENDED: [Row; 12] = [
         case: "A client outside `loadBalancerSourceRanges` connects to a Service without endpoints",
         applies: checks_the_source_first,
     },
+    Row {
+        case: "Another node chooses an endpoint that listens at the Service's own external address",
+        applies: balances_once,
+    },
+    Row { case: "The same under the policy `Local`, beside kube-proxy", applies: is_dropped_by_kube_proxy },
 ];
+
+/// kube-proxy filters after DNAT, and takes the endpoint for an external address that has no local endpoint.
+fn is_dropped_by_kube_proxy(case: &Case<'_>) -> bool {
+    let is_filtered =
+        |spec: &Spec| spec.external_local && spec.serving().all(|place| place.node() != Some(case.entry));
+    matches!(case.setup, Setup::Beside(_))
+        && case.spec.is_some_and(|spec| spec.coinciding_node().is_some() && is_filtered(spec))
+}
+
+/// Only the choice of the backend may differ. No connection may fail that works with kube-proxy.
+fn balances_once(case: &Case<'_>) -> bool {
+    let mut nodes = [case.before].into_iter().chain(case.spec).filter_map(Spec::coinciding_node);
+    nodes.any(|node| node != case.entry)
+        && match case.aspect {
+            Aspect::Outcomes { kube_proxy, ours } => {
+                ours.difference(kube_proxy).all(|seen| seen.backend().is_some())
+            }
+            Aspect::Continued { ours, .. } => {
+                case.probe.protocol == Protocol::Udp && !matches!(ours, Continued::Failed(_))
+            }
+            Aspect::Source { .. } => true,
+            Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+        }
+}
 
 fn keeps_the_client_address(case: &Case<'_>) -> bool {
     let Aspect::Source { backend: Place::Pod(..), kube_proxy: Source::NodeInPodCidr(_), ours } = case.aspect
@@ -164,9 +193,7 @@ fn masquerades_a_pod(case: &Case<'_>) -> bool {
 }
 
 fn clamps_the_mss(case: &Case<'_>) -> bool {
-    let (Place::Node(node), Aspect::Outcomes { kube_proxy, ours }) = (case.probe.client, case.aspect) else {
-        return false;
-    };
+    let Place::Node(node) = case.probe.client else { return false };
     let stalled = Seen::Failed(Outcome::TimedOut);
     let is_better = |better: &BTreeSet<Seen>, worse: &BTreeSet<Seen>| {
         let reached: BTreeSet<_> = better.iter().map(Seen::backend).collect();
@@ -178,7 +205,16 @@ fn clamps_the_mss(case: &Case<'_>) -> bool {
     let is_kube_proxy = matches!(case.setup, Setup::Beside(_));
     (case.probe.protocol, case.probe.frontend) == (Protocol::Tcp, Frontend::NodePort(node))
         && case.probe.size > FITS_MTU
-        && (is_better(ours, kube_proxy) || is_kube_proxy && is_better(kube_proxy, ours))
+        && match case.aspect {
+            Aspect::Outcomes { kube_proxy, ours } => {
+                is_better(ours, kube_proxy) || is_kube_proxy && is_better(kube_proxy, ours)
+            }
+            Aspect::Continued { kube_proxy, ours, .. } => {
+                let stalled = Continued::Failed(Outcome::TimedOut);
+                *kube_proxy == stalled || is_kube_proxy && *ours == stalled
+            }
+            Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+        }
 }
 
 fn delivers_fragments(case: &Case<'_>) -> bool {
@@ -198,16 +234,13 @@ fn delivers_fragments(case: &Case<'_>) -> bool {
 }
 
 fn ends_a_udp_flow(case: &Case<'_>) -> bool {
-    case.probe.protocol == Protocol::Udp
-        && !case.spec.is_some_and(Spec::is_served)
-        && matches!(
-            case.aspect,
-            Aspect::Continued {
-                kube_proxy: Continued::SameBackend,
-                ours: Continued::Failed(Outcome::Refused | Outcome::TimedOut),
-                ..
-            }
-        )
+    let Aspect::Continued { kube_proxy: Continued::SameBackend, ours, .. } = case.aspect else {
+        return false;
+    };
+    // Without the Service, a node's address leads to the server on that node.
+    let has_ended = matches!(ours, Continued::Failed(Outcome::Refused | Outcome::TimedOut))
+        || case.spec.is_none() && case.before.coinciding_node().is_some() && *ours == Continued::OtherBackend;
+    case.probe.protocol == Protocol::Udp && !case.spec.is_some_and(Spec::is_served) && has_ended
 }
 
 fn replies_from_the_host(case: &Case<'_>) -> bool {

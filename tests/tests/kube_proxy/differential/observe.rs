@@ -81,6 +81,9 @@ pub(super) fn observe(site: &ComparedCluster, batch: &Batch) -> Result<Vec<Obser
     let service = |index: usize| batch.services[index].before.service(&batch.allocation(index));
     let (cluster, indexes) = (&site.cluster, 0..batch.services.len());
     let mut run = Run { site, batch, probes: batch.probes.iter().map(State::new).collect() };
+    let own_ports = batch.services.iter().filter(|service| service.before.coinciding_node().is_some());
+    let _backends =
+        own_ports.map(|service| site.serve_bound(service.before.target_port)).collect::<Result<Vec<_>>>()?;
     // Firewall rules and the deletion of stale UDP flows follow a change of the maps, but precede the next change.
     let settle = || cluster.sync().and_then(|()| cluster.sync());
     indexes.clone().for_each(|index| cluster.apply(&service(index)));
@@ -171,7 +174,8 @@ impl Run<'_> {
         }
         self.finish()?;
         for State { probe, held, seen, .. } in &mut self.probes {
-            let is_served = seen.new[1].iter().all(|seen| seen.backend().is_some());
+            let is_served = self.batch.services[probe.service].after.is_some()
+                && seen.new[1].iter().all(|seen| seen.backend().is_some());
             for (backend, connection) in std::mem::take(held) {
                 seen.ended.insert(backend, connection.outcome().clone());
                 let (port, to) = (connection.source_port()?, self.batch.destination(probe));

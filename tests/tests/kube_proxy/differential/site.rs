@@ -125,6 +125,8 @@ impl ComparedCluster {
         if setup == Setup::Alone {
             // The other nodes use netfilter, so one cluster compares both paths.
             cluster.lab.underlay.prepare_for_xdp(&cluster.lab.hosts[XDP_NODE].name)?;
+            // Its requests need complete checksums too: the ICMP error for one would keep its pending checksum.
+            cluster.node(XDP_NODE).run(&["ethtool", "-K", "eth0", "tx", "off"])?;
             cluster.lab.hosts[XDP_NODE].set_xdp(true)?;
         }
         mode.map_or(Ok(()), |mode| cluster.start_kube_proxy(kube_proxy, mode))?;
@@ -151,15 +153,18 @@ impl ComparedCluster {
                 &place.backend_name(WILDCARD_PORT),
                 WILDCARD_PORT,
             )?);
-            for ip in place.ips().both() {
-                site.backends.push(Backend::serve_at(
-                    site.netns(place),
-                    &place.backend_name(BOUND_PORT),
-                    (ip, BOUND_PORT).into(),
-                )?);
-            }
         }
+        site.backends.extend(site.serve_bound(BOUND_PORT)?);
         Ok(site)
+    }
+
+    /// Lets every backend listen on a port with its own addresses.
+    pub(super) fn serve_bound(&self, port: u16) -> Result<Vec<Backend>> {
+        let all = Place::backends().flat_map(|place| place.ips().both().map(|ip| (place, ip)));
+        all.map(|(place, ip)| {
+            Backend::serve_at(self.netns(place), &place.backend_name(port), (ip, port).into())
+        })
+        .collect()
     }
 
     pub(super) fn netns(&self, place: Place) -> &Netns {

@@ -50,6 +50,8 @@ pub(super) struct Spec {
     pub(super) hints: Hints,
     pub(super) target_port: u16,
     pub(super) endpoints: Vec<(Place, Readiness)>,
+    /// If its external addresses are those of a node: that node, and the port. Its endpoints may listen there too.
+    pub(super) at_node: Option<(usize, u16)>,
 }
 
 /// The addresses and ports of a Service.
@@ -70,6 +72,12 @@ impl Spec {
             .iter()
             .filter(|(_, state)| matches!(state, Readiness::Ready | Readiness::Draining));
         serving.map(|(place, _)| *place)
+    }
+
+    /// The node at which an endpoint listens on the Service's own external address and port.
+    pub(super) fn coinciding_node(&self) -> Option<usize> {
+        let (node, port) = self.at_node?;
+        (port == self.target_port && self.serving().any(|place| place == Place::Node(node))).then_some(node)
     }
 
     pub(super) fn is_served(&self) -> bool {

@@ -10,7 +10,7 @@ use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
     nftables::{
         ChainAttribute, ChainMessage, GenMessage, Hook, NfTablesMessage, RuleAttribute, RuleMessage,
-        TableAttribute, TableMessage,
+        SetElementList, SetElementMessage, TableAttribute, TableMessage,
     },
     none::ControlMessage,
 };
@@ -18,7 +18,9 @@ use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
 use ring::digest::{SHA256, digest};
 use rustix::io::Errno;
 
-use super::{Fingerprint, attributes::Attributes, canonical, chains::Chain, index::Indexed, rule::Rule};
+use super::{
+    Fingerprint, attributes::Attributes, canonical, chains::Chain, index::Indexed, rule::Rule, set::Set,
+};
 use crate::netlink::generic;
 
 /// The family and name of the table.
@@ -44,6 +46,8 @@ pub(super) const USERDATA: u16 = 7;
 /// `enum nft_expr_attributes`.
 const EXPRESSION_NAME: u16 = 1;
 const EXPRESSION_DATA: u16 = 2;
+/// `NFTA_LOOKUP_SET`.
+const LOOKUP_SET: u16 = 1;
 /// The attribute with the ruleset generation (`NFTA_GEN_ID`).
 const GENERATION: u16 = 1;
 /// The digest length in bytes, enough to detect a change.
@@ -92,8 +96,8 @@ impl<'a> ChainId<'a> {
         let mut attributes = self.rule_attributes();
         attributes.extend(next.map(RuleAttribute::Position));
         attributes.extend([
-            RuleAttribute::Expressions(rule.expressions.into_iter().map(Into::into).collect()),
             RuleAttribute::UserData(comment(rule.comment)),
+            RuleAttribute::Expressions(rule.expressions().into_iter().map(Into::into).collect()),
         ]);
         NfTablesMessage::NewRule(RuleMessage { attributes })
     }
@@ -109,7 +113,7 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn new(table: &str, chains: Vec<Chain>) -> Self {
-        let Indexed { chains, maps, .. } = Indexed::new(table, chains);
+        let Indexed { chains, sets } = Indexed::new(chains);
         // Chains come before the maps and the rules, which jump to them.
         let mut messages: Vec<_> = chains.iter().map(|each| chain(table, each)).collect();
         let count = messages.len();
@@ -119,8 +123,14 @@ impl Contents {
         }
         let sent: Vec<Attributes> = messages.iter().map(attributes).collect();
         let (chains, rules) = sent.split_at(count);
-        let fingerprint = Fingerprint { digest: digest_of(chains, rules), rules: rules.len() };
-        messages.splice(count..count, maps);
+        let (mut of_sets, mut elements) = (Vec::new(), Vec::new());
+        for set in sets {
+            let additions = set.additions(table);
+            elements.push(sent_elements(&additions));
+            of_sets.extend([set.creation(table)].into_iter().chain(additions));
+        }
+        let fingerprint = Fingerprint { digest: digest_of(chains, rules, &elements), rules: rules.len() };
+        messages.splice(count..count, of_sets);
         Self { table: table.to_owned(), messages, fingerprint }
     }
 
@@ -158,7 +168,8 @@ pub(super) fn read() -> io::Result<Fingerprint> {
     let rules = rules(TABLE)?;
     let flags = table.iter().find_map(|table| table.get(TABLE_FLAGS));
     let dormant = flags.is_some_and(|flags| flags.last() != Some(&0));
-    Ok(Fingerprint { digest: digest_of(&chains, &rules), rules: if dormant { 0 } else { rules.len() } })
+    let digest = digest_of(&chains, &rules, &installed_elements(&rules)?);
+    Ok(Fingerprint { digest, rules: if dormant { 0 } else { rules.len() } })
 }
 
 /// Whether a chain drops the packets that no rule accepts.
@@ -191,21 +202,54 @@ pub(super) fn expressions(rule: &Attributes) -> Vec<(String, Attributes)> {
         .collect()
 }
 
-/// For each rule, whether the installed chain contains it, or one that `Indexed` has split off that.
-pub(super) fn has(chain: ChainId<'_>, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
-    let installed: BTreeSet<Vec<u8>> = rules(TABLE)?
-        .iter()
-        .filter(|rule| rule.text(canonical::RULE_CHAIN).starts_with(chain.name))
-        .map(canonical::of_expressions)
-        .collect();
-    let canonical = |rule| canonical::of_expressions(&attributes(&chain.new_rule(rule)));
-    Ok(desired.map(|rule| installed.contains(&canonical(rule))).collect())
+/// The canonical elements of a set.
+type Elements = BTreeSet<Vec<u8>>;
+
+fn sent_elements(additions: &[NfTablesMessage]) -> Elements {
+    canonical::of_elements(&additions.iter().map(attributes).collect::<Vec<_>>())
 }
 
-/// Hashes the canonical form of chains and rules.
-fn digest_of(chains: &[Attributes], rules: &[Attributes]) -> String {
-    let canonical = chains.iter().map(canonical::of_chain).chain(rules.iter().map(canonical::of_rule));
-    let digest = digest(&SHA256, &canonical.flatten().collect::<Vec<u8>>());
+/// The elements of each set that these rules of our table look up.
+fn installed_elements(rules: &[Attributes]) -> io::Result<Vec<Elements>> {
+    let lookups = rules.iter().flat_map(expressions).filter(|(name, _)| name == "lookup");
+    let elements = lookups.map(|(_, lookup)| {
+        let attributes = vec![
+            SetElementList::Table(TABLE.to_owned()),
+            SetElementList::Set(lookup.text(LOOKUP_SET).to_owned()),
+        ];
+        let request = NfTablesMessage::GetSetElement(SetElementMessage { attributes });
+        Ok(canonical::of_elements(&query(FAMILY, request, NLM_F_DUMP)?))
+    });
+    elements.collect()
+}
+
+/// What `canonical::of_expressions` returns for a rule once it is installed.
+pub(super) fn canonical_form(rule: Rule) -> Vec<u8> {
+    canonical::of_expressions(&attributes(&ChainId::own("").new_rule(rule)))
+}
+
+/// For each DNAT rule, whether the installed chain has it, as a rule or in a map.
+pub(super) fn has(chain: ChainId<'_>, desired: impl Iterator<Item = Rule>) -> io::Result<Vec<bool>> {
+    let rules = chain.rules()?;
+    let elements = installed_elements(&rules)?.into_iter().flatten();
+    let installed: BTreeSet<Vec<u8>> = rules.iter().map(canonical::of_expressions).chain(elements).collect();
+    let is_installed = |rule: Rule| {
+        let (_, map) = Set::replacing(&[&rule], 0);
+        map.is_some_and(|map| sent_elements(&map.additions(TABLE)).is_subset(&installed))
+            || installed.contains(&canonical_form(rule))
+    };
+    Ok(desired.map(is_installed).collect())
+}
+
+/// Hashes the canonical form of chains, rules and sets.
+fn digest_of(chains: &[Attributes], rules: &[Attributes], sets: &[Elements]) -> String {
+    let mut all: Vec<_> =
+        chains.iter().map(canonical::of_chain).chain(rules.iter().map(canonical::of_rule)).collect();
+    for elements in sets {
+        all.push(elements.len().to_be_bytes().into());
+        all.extend(elements.iter().cloned());
+    }
+    let digest = digest(&SHA256, &all.concat());
     data_encoding::HEXLOWER.encode(&digest.as_ref()[..DIGEST])
 }
 
@@ -214,7 +258,7 @@ fn digest_of(chains: &[Attributes], rules: &[Attributes]) -> String {
 pub(crate) fn decode_digest(datagram: &[u8]) -> Option<String> {
     let mut rules = Vec::new();
     generic::read(datagram, &mut rules).ok()?;
-    (!rules.is_empty()).then(|| digest_of(&[], &rules))
+    (!rules.is_empty()).then(|| digest_of(&[], &rules, &[canonical::of_elements(&rules)]))
 }
 
 fn name(table: &str) -> TableAttribute {

@@ -1,6 +1,8 @@
 //! A canonical encoding of chains and rules, identical for what we send and what we read back. The kernel reorders
 //! attributes and adds some.
 
+use std::collections::BTreeSet;
+
 use netlink_packet_core::NlasIterator;
 
 use super::attributes::Attributes;
@@ -8,11 +10,16 @@ use super::attributes::Attributes;
 /// The attributes that define a chain: name, hook, policy and type.
 const OF_CHAIN: [u16; 4] = [3, 4, 5, 7];
 /// The chain of a rule, and its expressions.
-pub(super) const RULE_CHAIN: u16 = 2;
+const RULE_CHAIN: u16 = 2;
 const RULE_EXPRESSIONS: u16 = 4;
 /// The name of an expression, and its attributes.
 const NAME: u16 = 1;
 const DATA: u16 = 2;
+/// The elements in a message of a set, and the data of one, which follows its key.
+const ELEMENTS: u16 = 3;
+const ELEMENT_DATA: u16 = 2;
+/// The attribute that inverts a lookup. The kernel chooses the name of its set.
+const LOOKUP_FLAGS: u16 = 5;
 /// The verdict member of a data attribute (`enum nft_data_attributes`).
 const VERDICT: u16 = 2;
 /// For each expression: its name, its last significant attribute, and the attributes that hold a value or verdict. The
@@ -57,6 +64,11 @@ pub(super) fn of_expressions(rule: &Attributes) -> Vec<u8> {
         let expression = read(expression.value());
         let name = get(&expression, NAME);
         push(&mut out, NAME, name);
+        if name == b"lookup\0" {
+            out.push(u8::from(
+                read(get(&expression, DATA)).number(LOOKUP_FLAGS).is_some_and(|flags| flags != 0),
+            ));
+        }
         let known = EXPRESSIONS.iter().find(|(known, ..)| *known == name);
         let (last, values) = known.map_or((u16::MAX, &[][..]), |(_, last, values)| (*last, *values));
         for (kind, data) in read(get(&expression, DATA)).up_to(last) {
@@ -68,6 +80,18 @@ pub(super) fn of_expressions(rule: &Attributes) -> Vec<u8> {
         }
     }
     out
+}
+
+/// The canonical form of each element in the messages of one set.
+pub(super) fn of_elements(messages: &[Attributes]) -> BTreeSet<Vec<u8>> {
+    let all =
+        messages.iter().flat_map(|message| NlasIterator::new(get(message, ELEMENTS)).map_while(Result::ok));
+    let canonical = all.map(|element| {
+        let mut out = Vec::new();
+        read(element.value()).up_to(ELEMENT_DATA).for_each(|(kind, data)| push_value(&mut out, kind, data));
+        out
+    });
+    canonical.collect()
 }
 
 /// Appends a value or verdict. A verdict has the nested flag when we send it, but not when we read it.

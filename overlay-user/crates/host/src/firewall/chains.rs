@@ -17,12 +17,12 @@ use super::{
 };
 
 /// The chain that filters traffic to containers.
-pub(super) const INWARD: &str = "inward";
+const INWARD: &str = "inward";
 /// The chain that filters traffic to the host.
-pub(super) const INPUT: &str = "input";
+const INPUT: &str = "input";
 /// The chains that see forwarded traffic, before and after other tables filter it.
-pub(super) const FORWARD: &str = "forward";
-pub(super) const FORWARDED: &str = "forwarded";
+const FORWARD: &str = "forward";
+const FORWARDED: &str = "forwarded";
 /// The chain with the DNAT rules of published ports.
 pub(super) const PUBLISHED: &str = "published";
 /// The chain with those that take the place of Docker's routing mesh.
@@ -34,7 +34,7 @@ pub(super) const EXTERNAL_BACKEND: &str = "a backend that is not a pod";
 /// wins, and the order of chains with equal priority depends on which was created last.
 const DNAT_PRIORITY: i32 = -90;
 /// Just before `dstnat`.
-const MESH_PRIORITY: i32 = -110;
+const EARLY_DNAT_PRIORITY: i32 = -110;
 /// Just before `filter`, so that the drops of other filter chains can be detected (`forward_stats`).
 const FORWARD_PRIORITY: i32 = -1;
 /// The first for NAT chains, because one that translates a connection hides it from the later ones.
@@ -85,15 +85,23 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         .map(|(iface, own)| Rule::new("into a network").oifname(&iface.device).go_to(&own.name));
     let mesh: Vec<_> = rules.mesh_translations().copied().collect();
     let (has_mesh, is_restricted) = (!mesh.is_empty(), mesh::jump(interfaces).is_some());
+    // Every packet to the host pays for this chain, and pods may reach all of the host's ports.
+    let input = input(rules);
+    let filters_input = input.iter().any(|rule| !rule.ends_with(Rule::accept));
     let chains = [
+        unless_empty(chain(
+            "balanced",
+            base("nat", PreRouting, EARLY_DNAT_PRIORITY),
+            nat::balanced(interfaces),
+        )),
         (
             has_mesh,
-            chain("mesh-prerouting", base("nat", PreRouting, MESH_PRIORITY), vec![nat::to_host(MESH)]),
+            chain("mesh-prerouting", base("nat", PreRouting, EARLY_DNAT_PRIORITY), vec![nat::to_host(MESH)]),
         ),
-        (has_mesh, chain("mesh-output", base("nat", LocalOut, MESH_PRIORITY), nat::mesh_output(&mesh))),
+        (has_mesh, chain("mesh-output", base("nat", LocalOut, EARLY_DNAT_PRIORITY), nat::mesh_output(&mesh))),
         (ports, chain("prerouting", base("nat", PreRouting, DNAT_PRIORITY), nat::prerouting(rules))),
         (ports, chain("output", base("nat", LocalOut, DNAT_PRIORITY), nat::output(rules))),
-        (devices, chain(INPUT, base("filter", LocalIn, 0), input(rules))),
+        (filters_input, chain(INPUT, base("filter", LocalIn, 0), input)),
         unless_empty(chain("hairpin", base("nat", LocalIn, SNAT_PRIORITY), nat::hairpin(interfaces))),
         (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(rules))),
         unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), to_mangled.collect())),
@@ -143,14 +151,12 @@ fn input(rules: &Rules) -> Vec<Rule> {
             .flatten()
             .map(move |at| rule.clone().port(at.protocol, at.port).drop_counted())
     });
-    let others = interfaces.iter().map(|iface| {
-        if iface.pods || iface.closed_ports.is_some() {
-            Rule::new("any port of the host").iifname(&iface.device).accept()
-        } else {
-            Rule::new("the host elsewhere").iifname(&iface.device).drop_counted()
-        }
-    });
-    first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(others).collect()
+    let (open, others): (Vec<_>, Vec<_>) =
+        interfaces.iter().partition(|iface| iface.pods || iface.closed_ports.is_some());
+    let open = open.iter().map(|iface| Rule::new("any port of the host").iifname(&iface.device).accept());
+    let others =
+        others.iter().map(|iface| Rule::new("the host elsewhere").iifname(&iface.device).drop_counted());
+    first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(open).chain(others).collect()
 }
 
 /// Filters forwarded traffic.
@@ -311,10 +317,9 @@ mod tests {
         };
         let (address, to) = (Some([127, 0, 0, 1].into()), ([10, 1, 0, 2], 80).into());
         let translations = vec![Translation { protocol: Protocol::Tcp, address, port: 80, to, from: None }];
-        let drop = Rule::new("").drop_counted().expressions.pop();
         let all = chains(&Rules { interfaces: vec![busy, iface(false)], translations });
         for rule in all.iter().flat_map(|chain| &chain.rules) {
-            let is_drop = rule.expressions.last() == drop.as_ref();
+            let is_drop = rule.ends_with(Rule::drop_counted);
             assert_eq!(drops::reason(rule.comment).is_some(), is_drop, "{}", rule.comment);
         }
     }

@@ -35,20 +35,20 @@ pub(super) fn jumps(interfaces: &[Interface]) -> Vec<Rule> {
 }
 
 pub(super) fn tag(interfaces: &[Interface]) -> Vec<Rule> {
-    let mut rules = Vec::new();
+    let (mut rules, mut ports) = (Vec::new(), Vec::new());
     for iface in interfaces {
         let Some(exempt) = &iface.deny_exemptions else { continue };
         let rule = |comment| Rule::new(comment).iifname(&iface.device);
         rules.extend(
             exempt.sources.iter().map(|net| rule("no deny rule").in_subnet(End::Source, *net).back()),
         );
-        rules.extend(exempt.ports.iter().map(|(at, address)| {
+        ports.extend(exempt.ports.iter().map(|(at, address)| {
             let rule = rule("a port of another network").untranslated().port(at.protocol, at.port);
             address.iter().fold(rule, |rule, ip| rule.daddr(*ip)).back()
         }));
     }
     let set = |is_ipv4| Rule::new("tag").ttl_in(is_ipv4, [LOW_TTL + 1, u8::MAX]).set_ttl(is_ipv4, TAGGED_TTL);
-    rules.extend([true, false].map(set));
+    rules.extend(ports.into_iter().chain([true, false].map(set)));
     rules
 }
 

@@ -10,9 +10,9 @@ use overlay_model::tables::Ifindex;
 use super::{
     FirewallError,
     attributes::Attributes,
-    batch::{self, ChainId, USERDATA},
-    chains::{self, Chain},
-    deny, forward_stats, mesh, none_if_missing, transit,
+    batch::{self, USERDATA},
+    chains::Chain,
+    forward_stats, none_if_missing, transit,
 };
 use crate::netlink::generic;
 
@@ -67,12 +67,10 @@ pub(super) fn with_log(mut chain: Chain) -> Chain {
 /// The packets that the installed table has dropped.
 pub fn drop_counts() -> Result<BTreeMap<DropReason, u64>, FirewallError> {
     let mut counts = BTreeMap::new();
-    for chain in [chains::INPUT, chains::FORWARD, chains::INWARD, deny::FILTER, mesh::FILTER] {
-        for rule in none_if_missing(ChainId::own(chain).rules())?.unwrap_or_default() {
-            let reason = rule.get(USERDATA).and_then(batch::text).and_then(reason);
-            if let Some((reason, count @ 1..)) = reason.zip(forward_stats::packets(&rule)) {
-                *counts.entry(reason).or_default() += count;
-            }
+    for rule in none_if_missing(batch::rules(batch::TABLE))?.unwrap_or_default() {
+        let Some(reason) = rule.get(USERDATA).and_then(batch::text).and_then(reason) else { continue };
+        if let Some(count @ 1..) = forward_stats::packets(&rule) {
+            *counts.entry(reason).or_default() += count;
         }
     }
     Ok(counts)

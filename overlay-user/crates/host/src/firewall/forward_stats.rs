@@ -1,14 +1,15 @@
 //! Detects forwarded connections that another firewall drops. New connections are counted before other tables' chains see
 //! them and again when they leave; the difference was dropped.
 
+use std::collections::BTreeMap;
+
 use ipnet::IpNet;
 
 use super::{
     FirewallError, Interface, OWN_DEVICES, Rules,
     attributes::Attributes,
-    batch::{self, ChainId, USERDATA},
-    chains::{self, FORWARD},
-    none_if_missing,
+    batch::{self, USERDATA},
+    canonical, none_if_missing,
     rule::{End, Rule},
 };
 
@@ -47,11 +48,21 @@ pub(super) fn count_attempts(iface: &Interface, subnet: &IpNet) -> Rule {
 
 /// Counts the connections that have passed the forward chains.
 pub(super) fn count_forwarded(rules: &Rules) -> Vec<Rule> {
-    let egress = rules.interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
-        let rule = Rule::new(FORWARDED).iifname(&iface.device).oifname_not(&iface.device);
-        iface.subnets.iter().map(move |subnet| rule.clone().in_subnet(End::Source, *subnet).counted())
-    });
+    let egress = egress_subnets(rules).map(|(iface, subnet)| count_egress(iface, subnet));
     egress.chain(count_published(rules, PUBLISHED_FORWARDED)).collect()
+}
+
+fn count_egress(iface: &Interface, subnet: &IpNet) -> Rule {
+    Rule::new(FORWARDED)
+        .iifname(&iface.device)
+        .oifname_not(&iface.device)
+        .in_subnet(End::Source, *subnet)
+        .counted()
+}
+
+fn egress_subnets(rules: &Rules) -> impl Iterator<Item = (&Interface, &IpNet)> {
+    let interfaces = rules.interfaces.iter().filter(|iface| iface.egress);
+    interfaces.flat_map(|iface| iface.subnets.iter().map(move |subnet| (iface, subnet)))
 }
 
 /// The subnets that ports are published from. Under Kubernetes other tables forward ports too.
@@ -71,27 +82,23 @@ pub(super) fn count_published(rules: &Rules, comment: &'static str) -> impl Iter
 
 /// Reads the counters. `rules` must be the installed rules.
 pub fn forward_stats(rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError> {
-    // Dump only this chain: the chain of published ports may have thousands of rules.
-    let counts = |chain: &'static str, comment: &str| -> Result<Vec<u64>, FirewallError> {
-        let installed = none_if_missing(ChainId::own(chain).rules())?.unwrap_or_default();
-        let counting = installed
-            .iter()
-            .filter(|rule| rule.get(USERDATA).and_then(|text| batch::text(text)) == Some(comment));
-        Ok(counting.filter_map(packets).collect())
-    };
-    // Both chains have one rule per subnet, in this order.
-    let egress = rules.interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| &iface.subnets);
-    let egress = egress.map(|subnet| Traffic::Egress(*subnet));
-    let published = published_subnets(rules).map(|(_, subnet)| Traffic::Published(*subnet));
-    let pairs = |attempted, forwarded| {
-        Ok::<_, FirewallError>(
-            counts(FORWARD, attempted)?.into_iter().zip(counts(chains::FORWARDED, forwarded)?),
-        )
-    };
-    let all = egress
-        .zip(pairs(ATTEMPTED, FORWARDED)?)
-        .chain(published.zip(pairs(PUBLISHED_ATTEMPTED, PUBLISHED_FORWARDED)?));
-    Ok(all.map(|(traffic, (attempted, forwarded))| ForwardStats { traffic, attempted, forwarded }).collect())
+    let installed = none_if_missing(batch::rules(batch::TABLE))?.unwrap_or_default();
+    let counters = installed.iter().filter_map(|rule| {
+        let (comment, count) = (batch::text(rule.get(USERDATA)?)?, packets(rule)?);
+        Some(((comment, canonical::of_expressions(rule)), count))
+    });
+    let counters: BTreeMap<_, _> = counters.collect();
+    let count = |rule: Rule| counters.get(&(rule.comment, batch::canonical_form(rule))).copied();
+    let egress = egress_subnets(rules).map(|(iface, subnet)| {
+        (Traffic::Egress(*subnet), (count_attempts(iface, subnet), count_egress(iface, subnet)))
+    });
+    let published = published_subnets(rules)
+        .map(|(_, subnet)| Traffic::Published(*subnet))
+        .zip(count_published(rules, PUBLISHED_ATTEMPTED).zip(count_published(rules, PUBLISHED_FORWARDED)));
+    let all = egress.chain(published).filter_map(|(traffic, (before, after))| {
+        Some(ForwardStats { traffic, attempted: count(before)?, forwarded: count(after)? })
+    });
+    Ok(all.collect())
 }
 
 /// The packet count of a rule's counter.

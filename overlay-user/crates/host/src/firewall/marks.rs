@@ -29,6 +29,12 @@ pub(super) fn marks(iface: &Interface) -> Vec<Rule> {
             PUBLISHED_FROM_NODE,
         ));
     }
+    if iface.pods {
+        // The traffic policy for external clients applies to the masqueraded ones too.
+        let masqueraded =
+            iface.masqueraded_clients.iter().map(|(vip, _)| rule("published, masqueraded").daddr(*vip));
+        rules.extend(masqueraded.map(|rule| marked(published(rule), PUBLISHED)));
+    }
     // Traffic from the host's own address, also after masquerading, needs no mark and takes the fast path. But only a mark
     // leads from the number of a shared port to its target.
     let own = iface.host.iter().flatten().map(|ip| {

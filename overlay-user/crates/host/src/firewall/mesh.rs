@@ -40,7 +40,7 @@ pub(super) fn jump(interfaces: &[Interface]) -> Option<Rule> {
 pub(super) fn filter(interfaces: &[Interface]) -> Vec<Rule> {
     let drops = ports(interfaces).map(|RestrictedPort { at, .. }| {
         let rule = Rule::new("a service with ingress rules").bytes_at(IP + 9, &[at.protocol.number()]);
-        let rule = rule.bytes_at(TRANSPORT + 2, &at.port.to_be_bytes());
+        let rule = rule.port_at(TRANSPORT + 2, at.port);
         // Another service's reply may go to a client port with the same number.
         let is_tcp = at.protocol.number() == protocol::TCP;
         if is_tcp { rule.bits_at(TRANSPORT + tcp::FLAGS as u32, tcp::SYN | tcp::ACK, tcp::SYN) } else { rule }

@@ -1,11 +1,13 @@
 //! The rules of the NAT chains.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use overlay_common::mark::{BALANCED, FIREWALL_MASK};
 use overlay_model::cluster::Protocol;
 
 use super::{
@@ -19,10 +21,30 @@ pub(super) const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(1
 /// The IPv6 link-local range.
 const LINK_LOCAL: IpNet = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0), 10));
 
+/// Keeps all NAT chains, kube-proxy's too, from translating a connection for which the programs have chosen a backend. Its
+/// address may be that of a frontend too.
+pub(super) fn balanced(interfaces: &[Interface]) -> Vec<Rule> {
+    let rules = pod_interfaces(interfaces).flat_map(|iface| {
+        let rule = Rule::new("has its backend").has_mark(FIREWALL_MASK, BALANCED).iifname(&iface.device);
+        iface.subnets.iter().map(move |subnet| {
+            rule.clone().in_family_of(subnet.addr()).mark(FIREWALL_MASK, 0).keep_destination(subnet.addr())
+        })
+    });
+    rules.collect()
+}
+
+/// Sorts DNAT rules so that the most specific one wins, as in the programs' map.
+fn by_precedence<'t>(ports: impl Iterator<Item = &'t Translation>) -> impl Iterator<Item = &'t Translation> {
+    let mut ports: Vec<_> = ports.collect();
+    ports
+        .sort_by_key(|port| Reverse((port.address.is_some(), port.from.map(|clients| clients.prefix_len()))));
+    ports.into_iter()
+}
+
 /// Handles packets from other hosts and from containers.
 pub(super) fn prerouting(rules: &Rules) -> Vec<Rule> {
     let host_backends = rules.interfaces.iter().flat_map(|iface| {
-        iface.host_backends.iter().map(|port| {
+        by_precedence(iface.host_backends.iter()).map(|port| {
             let rule = matching("published, to this host", port).iifname_not(&iface.device);
             if port.address.is_some() { rule } else { rule.daddr_local() }.translate_to(port.to)
         })
@@ -44,7 +66,7 @@ fn dispatch(Rules { interfaces, translations }: &Rules) -> Vec<Rule> {
     let other_sources = restricted.into_iter().map(|(address, protocol, port)| {
         Rule::new("not in the source ranges").port(protocol, port).daddr(address).drop_counted()
     });
-    external.map(dnat).chain(other_sources).chain([to_host(PUBLISHED)]).collect()
+    by_precedence(external).map(dnat).chain(other_sources).chain([to_host(PUBLISHED)]).collect()
 }
 
 /// Continues in `chain` if the destination is an address of this host.
@@ -76,7 +98,7 @@ fn loopback(ports: &[Translation]) -> impl Iterator<Item = Rule> {
 /// The ports that other hosts can reach. DNAT precedes the kernel's check for martians, so a neighbour could reach a
 /// loopback port that was listed here.
 pub(super) fn published(translations: &[Translation]) -> Vec<Rule> {
-    translations.iter().filter(|port| !port.is_loopback()).map(dnat).collect()
+    by_precedence(translations.iter().filter(|port| !port.is_loopback())).map(dnat).collect()
 }
 
 /// The DNAT rule of a published port.
@@ -86,9 +108,10 @@ pub(super) fn dnat(port: &Translation) -> Rule {
 }
 
 fn matching(comment: &'static str, port: &Translation) -> Rule {
-    let rule = Rule::new(comment).port(port.protocol, port.port);
-    let rule = if let Some(address) = port.address { rule.daddr(address) } else { rule };
-    if let Some(clients) = port.from { rule.in_subnet(End::Source, clients) } else { rule }
+    // `nft` reads a mask only in the first key of a DNAT map.
+    let rule =
+        port.from.iter().fold(Rule::new(comment), |rule, clients| rule.in_subnet(End::Source, *clients));
+    port.address.iter().fold(rule.port(port.protocol, port.port), |rule, address| rule.daddr(*address))
 }
 
 /// Handles flows to a backend on the host itself, which the programs return with the VIP as source. A UDP server that
@@ -125,7 +148,8 @@ pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
                 iface.unmigrated_pods.iter().filter(|to| to.addr().is_ipv4() == subnet.addr().is_ipv4());
             let moved = iface.avoided_ports.iter().map(|port| {
                 out("from a published port", subnet)
-                    .port_at(End::Source, Protocol::Udp, *port)
+                    .protocol(Protocol::Udp.number())
+                    .port_at(0, *port)
                     .masquerade_to(free_ports)
             });
             pods.map(move |to| out("to unmigrated pods", subnet).in_subnet(End::Destination, *to).accept())
@@ -136,14 +160,16 @@ pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
     });
     let external_backends = pod_interfaces(interfaces).flat_map(masquerade_to_external_backends);
     let loopback = rules.loopback_interfaces().map(|iface| {
-        Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK).masquerade()
+        let rule = Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK);
+        if let Some(ip) = iface.loopback_source { rule.snat_to(ip) } else { rule.masquerade() }
     });
     // Other tables also forward ports to pods: those of kube-proxy and portmap.
     let with_ports = interfaces.iter().filter(|iface| !translations.is_empty() || iface.pods);
     let neighbours = interfaces.iter().flat_map(|iface| {
         iface.masqueraded_clients.iter().map(|(vip, clients)| {
-            let rule = Rule::new("a client in the backend's subnet").in_subnet(End::Source, *clients);
-            rule.daddr(*vip).oifname(&iface.device).was_translated().masquerade()
+            let rule = Rule::new("masqueraded clients").oifname(&iface.device).daddr(*vip);
+            let rule = if clients.prefix_len() == 0 { rule } else { rule.in_subnet(End::Source, *clients) };
+            rule.was_translated().masquerade()
         })
     });
     egress

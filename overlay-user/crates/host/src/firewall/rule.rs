@@ -4,23 +4,23 @@
 //! (`nft_do_chain`).
 
 mod actions;
+mod key;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
-    Bitwise, Cmp, DataAttribute, Expressions, Lookup, Meta, MetaKey, Operator, Payload, Register,
+    Bitwise, Cmp, DataAttribute, Expressions, Meta, MetaKey, Operator, Payload, Register,
 };
 use overlay_common::header::protocol;
 use overlay_model::cluster::{NodePort, Protocol};
 
+pub(super) use self::key::Key;
 use crate::forwarding::Family;
 
 /// The first two registers (`NFT_REG_1`, `NFT_REG_2`).
 const REGISTERS: [u32; 2] = [1, 2];
-/// The second 32 bits of the first register (`NFT_REG32_01`).
-const SECOND_WORD: u32 = 9;
 /// The size of a device name in a register (`IFNAMSIZ`).
 const IFNAMSIZ: usize = 16;
 /// `NFPROTO_IPV4` and `NFPROTO_IPV6`.
@@ -55,45 +55,71 @@ pub(super) enum State {
     New = 1 << 3,
 }
 
-/// Selects the source or the destination address.
-#[derive(Clone, Copy, Debug)]
+/// Selects the source or the destination. Of devices, those are the input and the output device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Source,
     Destination,
 }
 
-/// A destination that a rule matches exactly.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Match {
-    Port(NodePort),
-    Daddr(IpAddr),
-}
-
 /// A rule: matches, followed by actions.
+///
+/// Adjacent rules with one comment may become one lookup (`index`), so their order must not matter.
 #[derive(Clone, Debug)]
 pub(super) struct Rule {
     /// The comment that `nft list` shows.
     pub(super) comment: &'static str,
-    pub(super) expressions: Vec<Expressions>,
-    /// The destination port and address among the matches.
-    pub(super) port: Option<NodePort>,
-    pub(super) daddr: Option<IpAddr>,
+    pub(super) parts: Vec<Part>,
+    pub(super) target: Option<Target>,
+}
+
+/// A match or an action.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Part {
+    Key(Key),
+    Expression(Expressions),
+}
+
+/// A last action that can come from a map.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Dnat(SocketAddr),
+    Jump(String),
+    Goto(String),
 }
 
 impl Rule {
     pub(super) fn new(comment: &'static str) -> Self {
-        Self { comment, expressions: Vec::new(), port: None, daddr: None }
+        Self { comment, parts: Vec::new(), target: None }
+    }
+
+    /// The rule as the kernel takes it.
+    pub(super) fn expressions(self) -> Vec<Expressions> {
+        let parts = self.parts.into_iter().flat_map(|part| match part {
+            Part::Key(key) => key.comparison().expressions(),
+            Part::Expression(expression) => vec![expression],
+        });
+        parts.chain(self.target.into_iter().flat_map(Target::expressions)).collect()
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.parts.iter().filter_map(|part| if let Part::Key(key) = part { Some(key) } else { None })
+    }
+
+    pub(super) fn key(mut self, key: Key) -> Self {
+        self.parts.push(Part::Key(key));
+        self
     }
 
     /// Matches an IP version.
     pub(super) fn of_family(self, family: Family) -> Self {
         let any = if family == Family::V4 { IpAddr::from([0; 4]) } else { IpAddr::from([0_u16; 8]) };
-        self.meta(MetaKey::Nfproto).compare(Operator::Equal, [self::family(any)])
+        self.in_family_of(any)
     }
 
     /// Matches the input device.
     pub(super) fn iifname(self, device: &str) -> Self {
-        self.meta(MetaKey::Iifname).compare(Operator::Equal, name(device))
+        self.key(Key::Device(End::Source, device.to_owned()))
     }
 
     /// Matches any other input device.
@@ -108,7 +134,7 @@ impl Rule {
 
     /// Matches the output device.
     pub(super) fn oifname(self, device: &str) -> Self {
-        self.meta(MetaKey::Oifname).compare(Operator::Equal, name(device))
+        self.key(Key::Device(End::Destination, device.to_owned()))
     }
 
     /// Matches any other output device.
@@ -128,13 +154,12 @@ impl Rule {
 
     /// Matches an address in the subnet.
     pub(super) fn in_subnet(self, end: End, net: IpNet) -> Self {
-        let (mask, first) = (octets(net.netmask()), octets(net.network()));
-        self.address(end, net.network()).masked(mask).compare(Operator::Equal, first)
+        self.key(Key::Prefix(end, net.trunc()))
     }
 
     /// Matches the destination address.
     pub(super) fn daddr(self, ip: IpAddr) -> Self {
-        Self { daddr: Some(ip), ..self }.address(End::Destination, ip).compare(Operator::Equal, octets(ip))
+        self.in_subnet(End::Destination, ip.into())
     }
 
     /// Matches any local destination address.
@@ -176,13 +201,12 @@ impl Rule {
 
     /// Matches the protocol and destination port.
     pub(super) fn port(self, protocol: Protocol, port: u16) -> Self {
-        Self { port: Some(NodePort { port, protocol }), ..self }.port_at(End::Destination, protocol, port)
+        self.key(Key::Port(NodePort { port, protocol }))
     }
 
-    /// Matches the protocol and the port of one end.
-    pub(super) fn port_at(self, end: End, protocol: Protocol, port: u16) -> Self {
-        let (number, offset) = (protocol.number(), if matches!(end, End::Source) { 0 } else { 2 });
-        self.protocol(number).bytes_at(offset, &port.to_be_bytes())
+    /// Matches a port at an offset from the transport header.
+    pub(super) fn port_at(self, offset: u32, port: u16) -> Self {
+        self.key(Key::PortAt { offset, port })
     }
 
     /// Matches the IP protocol.
@@ -230,24 +254,15 @@ impl Rule {
             .compare(Operator::LessThanEqual, last.to_be_bytes())
     }
 
-    /// Takes the verdict from a map of this batch, whose keys are of the same kind as `like`.
-    pub(super) fn vmap(self, like: Match, name: &str, id: u32) -> Self {
-        let loaded = match like {
-            Match::Port(_) => self
-                .meta(MetaKey::L4Proto)
-                .push(raw_expression("payload", &[SECOND_WORD, TRANSPORT_HEADER, 2, 2])),
-            Match::Daddr(ip) => self.address(End::Destination, ip),
-        };
-        loaded.push(Expressions::Lookup(vec![
-            Lookup::Set(name.to_owned()),
-            Lookup::SourceRegister(Register::Reg1),
-            Lookup::DestinationRegister(Register::Verdict),
-            Lookup::SetId(id),
-        ]))
+    /// Matches the bits of the packet mark that are in `mask`.
+    pub(super) fn has_mark(self, mask: u32, mark: u32) -> Self {
+        self.meta(MetaKey::Mark)
+            .masked(mask.to_ne_bytes().to_vec())
+            .compare(Operator::Equal, mark.to_ne_bytes())
     }
 
     fn push(mut self, expression: Expressions) -> Self {
-        self.expressions.push(expression);
+        self.parts.push(Part::Expression(expression));
         self
     }
 
@@ -266,28 +281,24 @@ impl Rule {
 
     /// Loads an address of the same family as `like`. Packets of the other family do not match.
     fn address(self, end: End, like: IpAddr) -> Self {
-        let (offset, length) = match (like, end) {
-            (IpAddr::V4(_), End::Source) => (12, 4),
-            (IpAddr::V4(_), End::Destination) => (16, 4),
-            (IpAddr::V6(_), End::Source) => (8, 16),
-            (IpAddr::V6(_), End::Destination) => (24, 16),
-        };
-        self.meta(MetaKey::Nfproto).compare(Operator::Equal, [family(like)]).payload(
-            NETWORK_HEADER,
-            offset,
-            length,
-        )
+        let (offset, length) = address_field(end, like);
+        self.in_family_of(like).payload(NETWORK_HEADER, offset, length)
+    }
+
+    /// Matches the IP version of an address.
+    pub(super) fn in_family_of(self, ip: IpAddr) -> Self {
+        self.meta(MetaKey::Nfproto).compare(Operator::Equal, [family(ip)])
     }
 
     fn masked(self, mask: Vec<u8>) -> Self {
         let none = vec![0; mask.len()];
-        self.bitwise(mask, none)
+        self.bitwise(Register::Reg1, mask, none)
     }
 
-    fn bitwise(self, mask: Vec<u8>, xor: Vec<u8>) -> Self {
+    fn bitwise(self, register: Register, mask: Vec<u8>, xor: Vec<u8>) -> Self {
         self.push(Expressions::Bitwise(vec![
-            Bitwise::SourceRegister(Register::Reg1),
-            Bitwise::DestinationRegister(Register::Reg1),
+            Bitwise::SourceRegister(register),
+            Bitwise::DestinationRegister(register),
             Bitwise::Length(mask.len() as u32),
             Bitwise::Mask(DataAttribute::Value(mask)),
             Bitwise::Xor(DataAttribute::Value(xor)),
@@ -313,6 +324,22 @@ fn raw_expression(name: &str, attributes: &[u32]) -> Expressions {
     let attributes =
         (1..).zip(attributes).map(|(kind, value)| DefaultNla::new(kind, value.to_be_bytes().to_vec()));
     Expressions::Other { expression_type: name.to_owned(), attributes: attributes.collect() }
+}
+
+/// The offset and the length of an address in the header of its family.
+const fn address_field(end: End, like: IpAddr) -> (u32, u32) {
+    match (like, end) {
+        (IpAddr::V4(_), End::Source) => (12, 4),
+        (IpAddr::V4(_), End::Destination) => (16, 4),
+        (IpAddr::V6(_), End::Source) => (8, 16),
+        (IpAddr::V6(_), End::Destination) => (24, 16),
+    }
+}
+
+/// The register that starts this many bytes into the first one, as the kernel reports it (`nft_dump_register`).
+const fn register_at(offset: usize) -> u32 {
+    const NFT_REG32_00: usize = 8;
+    (if offset.is_multiple_of(16) { 1 + offset / 16 } else { NFT_REG32_00 + offset / 4 }) as u32
 }
 
 fn name(device: &str) -> Vec<u8> {

@@ -31,9 +31,9 @@ pub fn filters_selectively(subnet: IpNet, input: &str, output: Option<&str>) -> 
 enum Match {
     All,
     None,
-    /// Those of some containers, or to some ports.
+    /// The condition selects some containers, or some ports.
     Some,
-    /// Those to some addresses, which may be the host's own containers or VMs.
+    /// The condition selects some destination addresses, which may be the host's own containers or VMs.
     Destinations,
     Unknown,
 }

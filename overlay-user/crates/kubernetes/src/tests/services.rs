@@ -160,3 +160,24 @@ fn hints_apply_only_if_every_ready_backend_has_them_and_one_names_this_node() {
         assert_eq!(list(&service.frontends[0].internal.active), expected, "zone {zone:?}, {hints:?}");
     }
 }
+
+#[test]
+fn the_affinity_timeout_and_sctp_reach_the_frontend() {
+    let config = json!({ "clientIP": { "timeoutSeconds": 7 } });
+    let (mut view, mut web) =
+        (view(), service(json!({ "sessionAffinity": "ClientIP", "sessionAffinityConfig": config })));
+    web["spec"]["ports"][0]["protocol"] = "SCTP".into();
+    put::<ServiceObject>(&mut view, web);
+    let frontend = frontends(&mut view).remove(0);
+    assert_eq!((frontend.affinity, frontend.protocol.to_string()), (7, "sctp".to_owned()));
+}
+
+#[test]
+fn a_load_balancer_address_without_a_source_range_of_its_family_is_reported() {
+    for (range, is_reported) in [("10.0.0.0/8", false), ("fd00::/8", true)] {
+        let (mut view, mut web) = (view(), service(json!({ "loadBalancerSourceRanges": [range] })));
+        web["status"]["loadBalancer"]["ingress"] = json!([{ "ip": "192.0.2.1" }]);
+        put::<ServiceObject>(&mut view, web);
+        assert_eq!(view.objects.services().any(|(_, facts)| facts.fault.is_some()), is_reported);
+    }
+}

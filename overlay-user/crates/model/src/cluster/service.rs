@@ -116,6 +116,8 @@ pub struct Service {
     pub managed: bool,
     /// Frontends with explicit backends, used instead of `ports`, `endpoints` and `label`.
     pub frontends: Vec<Frontend>,
+    /// Whether the clients of those frontends' node ports and external IPs get the address of the node.
+    pub masquerades: bool,
 }
 
 /// A VIP and port with its own backends, which can be any addresses and need not be endpoints.

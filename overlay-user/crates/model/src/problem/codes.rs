@@ -162,6 +162,9 @@ problem_codes! {
     PortTaken, "port_taken", Degraded,
         "a published port is in use on this host",
         "stop the other listener, or publish another port";
+    PortLimited, "port_limited", Note,
+        "a port is not forwarded at one of its addresses, such as 127.0.0.1 while the host has a server there",
+        "connect to another address of the host, or publish another port or address";
 
     // Encryption.
     Wireguard, "wireguard", NotReady,

@@ -19,7 +19,9 @@ use crate::{
     wireguard::{NodeKey, Round},
 };
 
+mod balanced;
 mod bind;
+mod client_addresses;
 mod desired;
 mod direct;
 mod encryption;

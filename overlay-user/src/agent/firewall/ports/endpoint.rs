@@ -1,27 +1,21 @@
 //! Allocates the host ports of a single container, as with `docker run -p`.
 
-use std::net::IpAddr;
-
 use overlay_api::{
     server::{ApiError, ApiResult},
     types::PortPublish,
 };
 use overlay_model::{
-    cluster::{Cluster, Endpoint, EndpointId, EndpointPort, Network, NodePort},
+    cluster::{Cluster, Destination, Endpoint, EndpointId, EndpointPort, Network, NodeFrontend},
     tables::state::State,
 };
 use overlay_util::words::quoted;
 
-use super::{
-    Conflict, Destination, HostPort, HostPorts, explain,
-    request::{PortRequest, translations},
-};
+use super::{Conflict, HostPorts, explain, request::PortRequest, table::overlap};
 use crate::agent::endpoints::Bindings;
 
 /// A validated request for the ports of one endpoint.
 pub(in crate::agent) struct EndpointRequest {
     id: EndpointId,
-    ips: Vec<IpAddr>,
     ports: Vec<PortRequest>,
 }
 
@@ -42,17 +36,24 @@ pub(in crate::agent) fn parse_request(
     state: &State,
     bindings: &Bindings,
 ) -> ApiResult<EndpointRequest> {
-    let unbound = || ApiError::not_found(format!("no container is bound to endpoint {id} on this node"));
-    let cluster = state.cluster().ok_or_else(unbound)?;
-    let (endpoint, network) = local_endpoint(id, cluster, bindings).ok_or_else(unbound)?;
+    let cluster = state.cluster().ok_or_else(|| unbound(id))?;
+    let (endpoint, network) = local_endpoint(id, cluster, bindings).ok_or_else(|| unbound(id))?;
     if !(cluster.has_hosts(network) || ports.is_empty()) {
         return Err(ApiError::conflict(format!(
             "this host cannot forward ports into network {}; give it --publish, --egress or --host with `overlay network update`",
             quoted(&network.name)
         )));
     }
-    let ports = ports.iter().map(|port| PortRequest::parse(port, &endpoint.ips)).collect::<ApiResult<_>>()?;
-    Ok(EndpointRequest { id: id.clone(), ips: endpoint.ips.clone(), ports })
+    let ports: Vec<_> = ports.iter().map(PortRequest::parse).collect::<ApiResult<_>>()?;
+    // As with the `portmap` plugin, a runtime's container starts with such a port. `status` names it.
+    if !bindings.is_attachment(id) {
+        ports.iter().try_for_each(|port| port.check_address(&endpoint.ips))?;
+    }
+    Ok(EndpointRequest { id: id.clone(), ports })
+}
+
+fn unbound(id: &EndpointId) -> ApiError {
+    ApiError::not_found(format!("no container is bound to endpoint {id} on this node"))
 }
 
 impl HostPorts {
@@ -64,7 +65,7 @@ impl HostPorts {
         bindings: &Bindings,
     ) -> ApiResult<Vec<EndpointPort>> {
         self.table.release(&request.id);
-        let mut chosen: Vec<(EndpointPort, HostPort)> = Vec::new();
+        let mut chosen: Vec<(EndpointPort, NodeFrontend)> = Vec::new();
         for port in &request.ports {
             let one = self.allocate_one(request, port, &chosen, state, bindings)?;
             chosen.push(one);
@@ -76,15 +77,19 @@ impl HostPorts {
         &mut self,
         endpoint: &EndpointRequest,
         request: &PortRequest,
-        chosen: &[(EndpointPort, HostPort)],
+        chosen: &[(EndpointPort, NodeFrontend)],
         state: &State,
         bindings: &Bindings,
-    ) -> ApiResult<(EndpointPort, HostPort)> {
+    ) -> ApiResult<(EndpointPort, NodeFrontend)> {
         let mut error = None;
         for port in request.ports() {
-            let candidate = host_port(&port, &endpoint.id, &endpoint.ips);
+            let is_attachment = bindings.is_attachment(&endpoint.id);
+            let candidate = state
+                .cluster()
+                .and_then(|cluster| cluster.host_port_frontend(&endpoint.id, port, is_attachment));
+            let candidate = candidate.ok_or_else(|| unbound(&endpoint.id))?;
             let at = candidate.at;
-            if chosen.iter().any(|(_, other)| other.overlaps(&candidate)) {
+            if chosen.iter().any(|(_, other)| overlap(other, &candidate)) {
                 error.get_or_insert_with(|| {
                     format!("port {at} of this host is requested twice; choose another")
                 });
@@ -105,23 +110,5 @@ impl HostPorts {
         }
         let range = if request.is_range() { "; no other port of the range is free" } else { "" };
         Err(ApiError::conflict(error.unwrap_or_default() + range))
-    }
-}
-
-/// The host ports of all local containers.
-pub(in crate::agent::firewall) fn endpoint_ports(cluster: &Cluster, bindings: &Bindings) -> Vec<HostPort> {
-    let known = bindings
-        .forwarded_ports()
-        .into_iter()
-        .filter_map(|(id, ports)| Some((id, &local_endpoint(id, cluster, bindings)?.0.ips, ports)));
-    known.flat_map(|(id, ips, ports)| ports.into_iter().map(move |port| host_port(&port, id, ips))).collect()
-}
-
-fn host_port(port: &EndpointPort, id: &EndpointId, ips: &[IpAddr]) -> HostPort {
-    HostPort {
-        is_mesh: false,
-        at: NodePort { port: port.port, protocol: port.protocol },
-        to: Destination::Endpoint(id.clone()),
-        translations: translations(*port, ips).collect(),
     }
 }

@@ -6,7 +6,6 @@ use overlay_api::{
     server::{ApiError, ApiResult},
     types::PortPublish,
 };
-use overlay_host::firewall::Translation;
 use overlay_model::cluster::{EndpointPort, Protocol};
 
 /// The range for "any free port": the dynamic ports of RFC 6335 section 6.
@@ -22,8 +21,7 @@ pub(super) struct PortRequest {
 }
 
 impl PortRequest {
-    /// Parses a request for an endpoint with these addresses.
-    pub(super) fn parse(request: &PortPublish, ips: &[IpAddr]) -> ApiResult<Self> {
+    pub(super) fn parse(request: &PortPublish) -> ApiResult<Self> {
         let protocol =
             request.protocol.parse::<Protocol>().map_err(|error| ApiError::invalid(error.to_string()))?;
         let address = request.address.as_ref().map(|text| {
@@ -32,20 +30,6 @@ impl PortRequest {
             })
         });
         let address = address.transpose()?;
-        // IPv6 has no `route_localnet`.
-        if let Some(ip) = address.filter(|ip| ip.is_ipv6() && ip.is_loopback()) {
-            return Err(ApiError::invalid(format!(
-                "containers are not reachable through {ip}; publish port {} on another address of this host, or on all addresses",
-                request.target
-            )));
-        }
-        if let Some(ip) = address.filter(|at| !ips.iter().any(|ip| ip.is_ipv4() == at.is_ipv4())) {
-            let family = if ip.is_ipv4() { "IPv4" } else { "IPv6" };
-            return Err(ApiError::invalid(format!(
-                "the container has no {family} address that port {} at {ip} could be forwarded to; leave {ip} out",
-                request.port
-            )));
-        }
         let ports = match (request.port, request.last.unwrap_or(request.port)) {
             (0, 0) => DYNAMIC_PORTS,
             (first, last) => first..=last,
@@ -61,6 +45,25 @@ impl PortRequest {
         Ok(Self { protocol, address, ports, target: request.target })
     }
 
+    /// Checks that any client at the host's address would reach an endpoint with these addresses.
+    pub(super) fn check_address(&self, ips: &[IpAddr]) -> ApiResult<()> {
+        // IPv6 has no `route_localnet`.
+        if let Some(ip) = self.address.filter(|ip| ip.is_ipv6() && ip.is_loopback()) {
+            return Err(ApiError::invalid(format!(
+                "containers are not reachable through {ip}; publish port {} on another address of this host, or on all addresses",
+                self.target
+            )));
+        }
+        if let Some(ip) = self.address.filter(|at| !ips.iter().any(|ip| ip.is_ipv4() == at.is_ipv4())) {
+            let family = if ip.is_ipv4() { "IPv4" } else { "IPv6" };
+            return Err(ApiError::invalid(format!(
+                "the container has no {family} address that port {} at {ip} could be forwarded to; leave {ip} out",
+                self.ports.start()
+            )));
+        }
+        Ok(())
+    }
+
     /// Whether more than one host port is acceptable.
     pub(super) fn is_range(&self) -> bool {
         self.ports.len() > 1
@@ -71,12 +74,6 @@ impl PortRequest {
         let Self { protocol, address, target, .. } = *self;
         self.ports.clone().map(move |port| EndpointPort { protocol, address, port, target })
     }
-}
-
-/// The DNAT rules of a host port: one for each address family that the endpoint has.
-pub(super) fn translations(port: EndpointPort, ips: &[IpAddr]) -> impl Iterator<Item = Translation> {
-    let (protocol, address) = (port.protocol, port.bound_address());
-    port.targets(ips).map(move |to| Translation { protocol, address, port: port.port, to, from: None })
 }
 
 #[cfg(test)]
@@ -102,8 +99,8 @@ mod tests {
             ("127.0.0.1", 8080, vec!["10.1.0.2:80"]),
             ("192.0.2.1", 8080, vec!["10.1.0.2:80"]),
         ] {
-            let request = PortRequest::parse(&request(address, port, None), &IPS).expect("valid");
-            let translations: Vec<_> = translations(request.ports().next().expect("one"), &IPS).collect();
+            let request = PortRequest::parse(&request(address, port, None)).expect("valid");
+            let translations: Vec<_> = request.ports().next().expect("one").translations(&IPS).collect();
             assert_eq!(
                 translations.iter().map(|one| one.to.to_string()).collect::<Vec<_>>(),
                 expected,
@@ -111,8 +108,7 @@ mod tests {
             );
             assert_eq!(translations[0].address.is_some(), address.ends_with(".1"));
         }
-        let ports =
-            |port, last| PortRequest::parse(&request("", port, last), &IPS).expect("valid").ports().count();
+        let ports = |port, last| PortRequest::parse(&request("", port, last)).expect("valid").ports().count();
         assert_eq!(
             (ports(8000, Some(8009)), ports(8000, None), ports(0, Some(0))),
             (10, 1, DYNAMIC_PORTS.len())
@@ -122,7 +118,7 @@ mod tests {
     #[test]
     fn an_invalid_request_is_refused_with_a_remedy() {
         let refused = |request: &PortPublish, ips: &[IpAddr]| {
-            PortRequest::parse(request, ips).expect_err("refused").message
+            PortRequest::parse(request).and_then(|port| port.check_address(ips)).expect_err("refused").message
         };
         assert!(refused(&request("::1", 80, None), &IPS).contains("another address"));
         assert!(refused(&request("x", 80, None), &IPS).contains("192.0.2.1"));

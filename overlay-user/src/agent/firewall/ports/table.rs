@@ -1,47 +1,25 @@
 //! The table of forwarded host ports, and the sockets that reserve them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::fd::OwnedFd,
 };
 
-use overlay_host::{
-    firewall::Translation,
-    host_ports::{Holder, Inode, Sockets},
-};
-use overlay_model::cluster::{EndpointId, NodePort, Protocol, ServiceId};
+use overlay_host::host_ports::{Holder, Inode, Sockets, is_own_socket};
+use overlay_model::cluster::{Destination, EndpointId, NodeFrontend, Protocol, Translation};
+use overlay_probe::SOURCE_PORTS;
 use rustix::io::Errno;
 
 use crate::agent::edge::Reserve;
 
-/// The target of a host port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::agent::firewall) enum Destination {
-    Endpoint(EndpointId),
-    Service(ServiceId),
+/// Whether a packet could match both frontends.
+pub(super) fn overlap(one: &NodeFrontend, other: &NodeFrontend) -> bool {
+    one.at == other.at && slots(one).any(|slot| slots(other).any(|other| slot.overlaps(&other)))
 }
 
-/// A host port and its target.
-#[derive(Clone, Debug)]
-pub(in crate::agent::firewall) struct HostPort {
-    pub(in crate::agent::firewall) at: NodePort,
-    pub(in crate::agent::firewall) to: Destination,
-    /// Its DNAT rules; at least one.
-    pub(in crate::agent::firewall) translations: Vec<Translation>,
-    /// Whether Docker reserves the port, for its routing mesh.
-    pub(in crate::agent::firewall) is_mesh: bool,
-}
-
-impl HostPort {
-    /// Whether the two ports conflict.
-    pub(in crate::agent::firewall) fn overlaps(&self, other: &Self) -> bool {
-        self.slots().any(|slot| other.slots().any(|other| slot.overlaps(&other)))
-    }
-
-    fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.translations.iter().map(Slot::of)
-    }
+fn slots(port: &NodeFrontend) -> impl Iterator<Item = Slot> {
+    port.translations.iter().map(Slot::of)
 }
 
 /// Why a port cannot be acquired.
@@ -88,6 +66,14 @@ impl Slot {
             Ok(socket) => Ok(socket),
             Err(Errno::ADDRINUSE) => {
                 match sockets.get_or_insert_with(Sockets::read).holder(self.protocol, at) {
+                    // The replies to a probe belong to its connection, so they are not translated.
+                    Holder::Server(Some(inode))
+                        if self.protocol == Protocol::Udp
+                            && SOURCE_PORTS.contains(&self.port)
+                            && is_own_socket(inode) =>
+                    {
+                        Ok(None)
+                    }
                     Holder::Server(inode) => Err(Conflict::Listener(inode)),
                     Holder::Internal => Ok(None),
                 }
@@ -102,6 +88,14 @@ struct Owner {
     to: Destination,
     /// `None` while the slot cannot be bound.
     socket: Option<OwnedFd>,
+    /// The loopback addresses at which the port has had a server. It keeps them, and can bind them again after a restart.
+    servers: BTreeSet<IpAddr>,
+}
+
+impl Owner {
+    fn unbound(port: &NodeFrontend) -> Self {
+        Self { to: port.to.clone(), socket: None, servers: BTreeSet::new() }
+    }
 }
 
 /// The owner of each forwarded slot.
@@ -119,8 +113,8 @@ impl PortTable {
     }
 
     /// Whether a port is forwarded to its destination.
-    pub(in crate::agent::firewall) fn is_forwarded(&self, port: &HostPort) -> bool {
-        port.slots().any(|slot| self.owners.get(&slot).is_some_and(|owner| owner.to == port.to))
+    pub(in crate::agent::firewall) fn is_forwarded(&self, port: &NodeFrontend) -> bool {
+        slots(port).any(|slot| self.owners.get(&slot).is_some_and(|owner| owner.to == port.to))
     }
 
     pub(super) fn has_any(&self, id: &EndpointId) -> bool {
@@ -133,48 +127,51 @@ impl PortTable {
     }
 
     /// Releases all ports except these. If two want the same slot, the later one wins.
-    pub(super) fn retain<'a>(&mut self, ports: impl Iterator<Item = &'a HostPort>) {
+    pub(super) fn retain<'a>(&mut self, ports: impl Iterator<Item = &'a NodeFrontend>) {
         let desired: BTreeMap<Slot, &Destination> =
-            ports.flat_map(|port| port.slots().map(|slot| (slot, &port.to))).collect();
+            ports.flat_map(|port| slots(port).map(|slot| (slot, &port.to))).collect();
         self.owners.retain(|slot, owner| desired.get(slot).is_some_and(|to| **to == owner.to));
+    }
+
+    /// Makes the next conflict read the host's sockets again.
+    pub(super) fn forget_sockets(&mut self) {
         self.sockets = None;
     }
 
-    /// Acquires all slots of a port, or none.
-    pub(super) fn take(&mut self, port: &HostPort) -> Result<(), Conflict> {
-        let mut taken: Vec<(Slot, Option<OwnedFd>)> = Vec::new();
-        let has_socket = |slot: &Slot| self.owners.get(slot).is_some_and(|owner| owner.socket.is_some());
-        port.slots().try_for_each(|slot| self.check_free(slot, port))?;
-        for slot in port.slots().filter(|slot| !has_socket(slot)) {
-            let wildcard =
-                port.slots().find(|all| all.ip.is_unspecified() && *all != slot && all.overlaps(&slot));
-            let Some(wildcard) = wildcard else {
-                taken.push((slot, slot.hold(self.reserve, &mut self.sockets)?));
-                continue;
-            };
-            // The wildcard's socket reserves this address too. It has none if a process listens on loopback.
-            if !has_socket(&wildcard)
-                && !taken.iter().any(|(slot, socket)| *slot == wildcard && socket.is_some())
-            {
-                slot.hold(self.reserve, &mut self.sockets)?;
-            }
-            taken.push((slot, None));
-        }
-        let entry = |(slot, socket)| (slot, Owner { to: port.to.clone(), socket });
-        self.owners.extend(taken.into_iter().map(entry));
-        Ok(())
+    /// Whether a server of the host keeps the loopback address of this rule.
+    pub(super) fn has_server(&self, rule: &Translation) -> bool {
+        let owner = self.owners.get(&Slot::of(&Translation { address: None, ..*rule }));
+        owner.zip(rule.address).is_some_and(|(owner, ip)| owner.servers.contains(&ip))
     }
 
-    /// Like `take`, but binds no socket.
-    pub(super) fn take_unbound(&mut self, port: &HostPort) -> Result<(), Conflict> {
-        port.slots().try_for_each(|slot| self.check_free(slot, port))?;
-        // The port may have had a socket before another program came to reserve it.
-        self.owners.extend(port.slots().map(|slot| (slot, Owner { to: port.to.clone(), socket: None })));
+    /// Acquires all slots of a port, or none. Without `binds`, another program reserves the port.
+    pub(super) fn take(&mut self, port: &NodeFrontend, binds: bool) -> Result<(), Conflict> {
+        slots(port).try_for_each(|slot| self.check_free(slot, port))?;
+        let mut taken = Vec::new();
+        for slot in slots(port) {
+            let known = self.owners.get(&slot);
+            if known.is_some_and(|owner| owner.socket.is_some() == binds) {
+                continue;
+            }
+            let mut owner = Owner::unbound(port);
+            owner.servers.extend(known.into_iter().flat_map(|known| &known.servers));
+            let socket = if binds { slot.hold(self.reserve, &mut self.sockets)? } else { None };
+            if socket.is_none() && (binds || port.includes_loopback) {
+                let listeners =
+                    self.sockets.get_or_insert_with(Sockets::read).listeners(slot.protocol, slot.port);
+                owner.servers.extend(listeners.filter(IpAddr::is_loopback));
+            }
+            if owner.servers.is_empty() {
+                owner.socket = socket;
+            }
+            taken.push((slot, owner));
+        }
+        self.owners.extend(taken);
         Ok(())
     }
 
     /// Checks that a slot is not forwarded to another destination.
-    fn check_free(&self, slot: Slot, port: &HostPort) -> Result<(), Conflict> {
+    fn check_free(&self, slot: Slot, port: &NodeFrontend) -> Result<(), Conflict> {
         let first = Slot { ip: Ipv4Addr::UNSPECIFIED.into(), ..slot };
         let mut same_port = self
             .owners
@@ -188,9 +185,9 @@ impl PortTable {
     }
 
     /// Records a port as forwarded, even if another process has bound it.
-    pub(super) fn keep(&mut self, port: &HostPort) {
-        for slot in port.slots() {
-            self.owners.entry(slot).or_insert_with(|| Owner { to: port.to.clone(), socket: None });
+    pub(super) fn keep(&mut self, port: &NodeFrontend) {
+        for slot in slots(port) {
+            self.owners.entry(slot).or_insert_with(|| Owner::unbound(port));
         }
     }
 }
@@ -200,8 +197,10 @@ mod tests {
     use std::net::TcpListener;
 
     use overlay_host::host_ports::reserve;
+    use overlay_model::cluster::EndpointPort;
 
     use super::*;
+    use crate::agent::fixture::endpoint;
 
     fn slot(ip: &str, port: u16) -> Slot {
         Slot { protocol: Protocol::Tcp, port, ip: ip.parse().expect("an address") }
@@ -223,16 +222,19 @@ mod tests {
     }
 
     /// A port of both families, or of one address.
-    fn port(port: u16, to: Destination, address: Option<IpAddr>) -> HostPort {
-        let targets = ["10.1.0.2:80", "[fd00::2]:80"].map(|to| to.parse::<SocketAddr>().expect("an address"));
-        let targets = targets.into_iter().filter(|to| address.is_none_or(|at| at.is_ipv4() == to.is_ipv4()));
-        let translation = |to| Translation { protocol: Protocol::Tcp, address, port, to, from: None };
-        let at = NodePort { port, protocol: Protocol::Tcp };
-        HostPort { at, to, translations: targets.map(translation).collect(), is_mesh: false }
+    fn port(port: u16, to: Destination, address: Option<IpAddr>) -> NodeFrontend {
+        let ips = ["10.1.0.2", "fd00::2"].map(|ip| ip.parse().expect("an address"));
+        let mut frontend = NodeFrontend::host_port(
+            EndpointPort { protocol: Protocol::Tcp, address, port, target: 80 },
+            &endpoint(),
+            &ips,
+        );
+        frontend.to = to;
+        frontend
     }
 
     fn web() -> Destination {
-        Destination::Endpoint("blue.02420a010002".parse().expect("an ID"))
+        Destination::Endpoint(endpoint())
     }
 
     fn service() -> Destination {
@@ -245,12 +247,12 @@ mod tests {
         let number = other.local_addr().expect("an address").port();
         let desired = port(number, web(), None);
         let mut ports = PortTable::new(reserve);
-        let refused = ports.take(&desired).expect_err("in use");
+        let refused = ports.take(&desired, true).expect_err("in use");
         assert!(matches!(refused, Conflict::Listener(Some(_))), "{refused:?}");
         assert!(ports.owners.is_empty(), "no family stays bound");
         drop(other);
-        ports.take(&desired).expect("free");
-        ports.take(&desired).expect("it is ours");
+        ports.take(&desired, true).expect("free");
+        ports.take(&desired, true).expect("it is ours");
         TcpListener::bind((Ipv4Addr::UNSPECIFIED, number)).expect_err("held");
         ports.retain([&desired].into_iter());
         assert!(ports.is_forwarded(&desired));
@@ -266,24 +268,30 @@ mod tests {
         let (to_service, to_web) =
             (port(number, service(), None), port(number, web(), Some(Ipv4Addr::LOCALHOST.into())));
         let mut ports = PortTable::new(reserve);
-        ports.take(&to_service).expect("free");
-        assert_eq!(ports.take(&to_web), Err(Conflict::Forwarded(service())));
+        ports.take(&to_service, true).expect("free");
+        assert_eq!(ports.take(&to_web, true), Err(Conflict::Forwarded(service())));
         ports.retain([].into_iter());
-        ports.take(&to_web).expect("free again");
-        assert_eq!(ports.take(&to_service), Err(Conflict::Forwarded(web())));
+        ports.take(&to_web, true).expect("free again");
+        assert_eq!(ports.take(&to_service, true), Err(Conflict::Forwarded(web())));
         assert!(ports.is_forwarded(&to_web) && !ports.is_forwarded(&to_service));
     }
 
     #[test]
-    fn a_loopback_listener_is_no_conflict() {
-        let local = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
-        let desired = port(local.local_addr().expect("an address").port(), service(), None);
-        let mut ports = PortTable::new(reserve);
-        ports.take(&desired).expect("free for others");
-        assert!(ports.is_forwarded(&desired));
-        drop(local);
-        ports.retain([&desired].into_iter());
-        ports.take(&desired).expect("free");
-        assert!(ports.owners.values().all(|owner| owner.socket.is_some()), "held as soon as it can be");
+    fn a_loopback_listener_keeps_its_address_and_can_restart() {
+        for binds in [true, false] {
+            let local = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
+            let at = local.local_addr().expect("an address");
+            let mut desired = port(at.port(), service(), None);
+            desired.includes_loopback = true;
+            let mut ports = PortTable::new(reserve);
+            ports.take(&desired, binds).expect("free for others");
+            assert!(ports.is_forwarded(&desired));
+            drop(local);
+            ports.forget_sockets();
+            ports.take(&desired, binds).expect("free");
+            let kept: Vec<_> = desired.loopback_translations().map(|rule| ports.has_server(&rule)).collect();
+            assert_eq!(kept, [true, false]);
+            TcpListener::bind(at).expect("the server restarts");
+        }
     }
 }

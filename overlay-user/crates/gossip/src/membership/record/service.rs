@@ -120,7 +120,7 @@ impl TryFrom<Wire> for ServiceDefinition {
             // A selector of a later version selects nothing here.
             selectors: wire.selectors.iter().filter_map(|text| Selector::parse_backends(text).ok()).collect(),
             managed: wire.managed,
-            frontends: Vec::new(),
+            ..Service::default()
         };
         Ok(Self::new(wire.vni, service))
     }

@@ -9,13 +9,19 @@ use netlink_packet_netfilter::nftables::{
 };
 use overlay_common::{header::protocol, tcp};
 
-use super::{End, NETWORK_HEADER, REGISTERS, Rule, family, octets, raw_expression, ttl_offset};
+use super::{
+    End, NETWORK_HEADER, Part, REGISTERS, Rule, Target, family, octets, raw_expression, register_at,
+    ttl_offset,
+};
 
 /// The offset of the checksum in an IPv4 header.
 const IPV4_CHECKSUM: u32 = 10;
 /// What `rt` loads (`NFT_RT_TCPMSS`), and the type of TCP's MSS option.
 const RT_TCP_MSS: u32 = 3;
 const TCPOPT_MSS: u8 = 2;
+/// `enum nft_nat_types`.
+const SNAT: u32 = 0;
+const DNAT: u32 = 1;
 
 impl Rule {
     /// Sets the TTL or hop limit of a packet of this family.
@@ -34,7 +40,7 @@ impl Rule {
 
     /// Accepts the packet. This ends only our chain; other tables still see it (`nf_hook_slow`).
     pub(in crate::firewall) fn accept(self) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Other(1))])
+        self.verdict(Verdict::Other(1))
     }
 
     /// Counts the packet.
@@ -44,7 +50,7 @@ impl Rule {
 
     /// Counts and drops the packet.
     pub(in crate::firewall) fn drop_counted(self) -> Self {
-        self.counted().verdict(vec![VerdictAttribute::Code(Verdict::Other(0))])
+        self.counted().verdict(Verdict::Other(0))
     }
 
     /// Makes a rule that ends with `drop_counted` send its packets to an NFLOG group.
@@ -53,7 +59,7 @@ impl Rule {
         let attributes = [(1, group.to_be_bytes().to_vec()), (2, [prefix.as_bytes(), &[0]].concat())];
         let attributes = attributes.map(|(kind, value)| DefaultNla::new(kind, value)).into();
         let log = Expressions::Other { expression_type: "log".to_owned(), attributes };
-        self.expressions.insert(self.expressions.len().saturating_sub(1), log);
+        self.parts.insert(self.parts.len().saturating_sub(1), Part::Expression(log));
     }
 
     /// Makes every later rule that matches the packet report it (`meta nftrace set 1`).
@@ -64,17 +70,17 @@ impl Rule {
 
     /// Continues in another chain, without returning.
     pub(in crate::firewall) fn go_to(self, chain: &str) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Goto), VerdictAttribute::Chain(chain.to_owned())])
+        Self { target: Some(Target::Goto(chain.to_owned())), ..self }
     }
 
     /// Continues in another chain, and then with the next rule.
     pub(in crate::firewall) fn jump(self, chain: &str) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Jump), VerdictAttribute::Chain(chain.to_owned())])
+        Self { target: Some(Target::Jump(chain.to_owned())), ..self }
     }
 
     /// Returns to the chain that has jumped here.
     pub(in crate::firewall) fn back(self) -> Self {
-        self.verdict(vec![VerdictAttribute::Code(Verdict::Return)])
+        self.verdict(Verdict::Return)
     }
 
     /// Masquerades the connection to the output device's address.
@@ -94,7 +100,7 @@ impl Rule {
     pub(in crate::firewall) fn mark(self, mask: u32, mark: u32) -> Self {
         let set = vec![Meta::Key(MetaKey::Mark), Meta::SourceRegister(Register::Reg1)];
         self.meta(MetaKey::Mark)
-            .bitwise((!mask).to_ne_bytes().to_vec(), mark.to_ne_bytes().to_vec())
+            .bitwise(Register::Reg1, (!mask).to_ne_bytes().to_vec(), mark.to_ne_bytes().to_vec())
             .push(Expressions::Meta(set))
     }
 
@@ -115,32 +121,76 @@ impl Rule {
 
     /// Translates the source of a connection in the family of `like` to its destination address.
     pub(in crate::firewall) fn snat_to_daddr(self, like: IpAddr) -> Self {
-        // NFT_NAT_SNAT, with an address range of one element.
-        let nat = raw_expression("nat", &[0, family(like).into(), REGISTERS[0], REGISTERS[0]]);
-        self.address(End::Destination, like).push(nat)
+        self.address(End::Destination, like).push(nat(SNAT, like, None))
+    }
+
+    /// Translates the source of a connection.
+    pub(in crate::firewall) fn snat_to(self, ip: IpAddr) -> Self {
+        self.push(load(Register::Reg1, octets(ip))).push(nat(SNAT, ip, None))
+    }
+
+    /// Binds a connection in the family of `like` to its own destination, so that no later chain translates that.
+    pub(in crate::firewall) fn keep_destination(self, like: IpAddr) -> Self {
+        self.address(End::Destination, like).push(nat(DNAT, like, None))
     }
 
     /// Translates the connection's destination (DNAT).
     pub(in crate::firewall) fn translate_to(self, to: SocketAddr) -> Self {
-        let [address, port] = REGISTERS;
-        // NFT_NAT_DNAT, with an address range and a port range of one element each.
-        let nat = raw_expression("nat", &[1, family(to.ip()).into(), address, address, port, port]);
-        self.push(load(Register::Reg1, octets(to.ip())))
-            .push(load(Register::Reg2, to.port().to_be_bytes().to_vec()))
-            .push(nat)
+        Self { target: Some(Target::Dnat(to)), ..self }
     }
 
-    fn verdict(self, verdict: Vec<VerdictAttribute>) -> Self {
-        self.push(Expressions::Immediate(vec![
-            Immediate::DestinationRegister(Register::Verdict),
-            Immediate::Data(DataAttribute::Verdict(verdict)),
-        ]))
+    /// Likewise, to the address in the family of `like` and the port that a lookup has loaded.
+    pub(in crate::firewall) fn translate_to_result(self, like: IpAddr) -> Self {
+        self.push(nat(DNAT, like, Some(register_at(octets(like).len()))))
+    }
+
+    /// Whether its last action is the one that this function adds.
+    pub(in crate::firewall) fn ends_with(&self, action: fn(Self) -> Self) -> bool {
+        self.target.is_none() && self.parts.last() == action(Self::new("")).parts.last()
+    }
+
+    fn verdict(self, code: Verdict) -> Self {
+        self.push(immediate(Register::Verdict, DataAttribute::Verdict(vec![VerdictAttribute::Code(code)])))
     }
 }
 
+impl Target {
+    /// Its value in a map.
+    pub(in crate::firewall) fn data(&self) -> DataAttribute {
+        let verdict = |code, chain: &String| {
+            DataAttribute::Verdict(vec![VerdictAttribute::Code(code), VerdictAttribute::Chain(chain.clone())])
+        };
+        match self {
+            Self::Dnat(to) => {
+                DataAttribute::Value([&octets(to.ip())[..], &to.port().to_be_bytes(), &[0, 0]].concat())
+            }
+            Self::Jump(chain) => verdict(Verdict::Jump, chain),
+            Self::Goto(chain) => verdict(Verdict::Goto, chain),
+        }
+    }
+
+    /// The action without a map.
+    pub(super) fn expressions(self) -> Vec<Expressions> {
+        let Self::Dnat(to) = self else { return vec![immediate(Register::Verdict, self.data())] };
+        vec![
+            load(Register::Reg1, octets(to.ip())),
+            load(Register::Reg2, to.port().to_be_bytes().to_vec()),
+            nat(DNAT, to.ip(), Some(REGISTERS[1])),
+        ]
+    }
+}
+
+/// NAT to the address in the first register, and to the port in another. Each is a range of one element.
+fn nat(kind: u32, like: IpAddr, port_register: Option<u32>) -> Expressions {
+    let mut attributes = vec![kind, family(like).into(), REGISTERS[0], REGISTERS[0]];
+    attributes.extend([port_register; 2].into_iter().flatten());
+    raw_expression("nat", &attributes)
+}
+
 fn load(register: Register, value: Vec<u8>) -> Expressions {
-    Expressions::Immediate(vec![
-        Immediate::DestinationRegister(register),
-        Immediate::Data(DataAttribute::Value(value)),
-    ])
+    immediate(register, DataAttribute::Value(value))
+}
+
+fn immediate(register: Register, data: DataAttribute) -> Expressions {
+    Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(data)])
 }

@@ -224,8 +224,17 @@ impl Service {
     /// The only test of who is a backend. Selectors match no endpoint that is not ready.
     pub(crate) fn includes(&self, endpoint: &Endpoint, is_ready: bool) -> bool {
         // A new field stops the build here, because it may be another way to select.
-        let Self { endpoints, identities, label, selectors, vips: _, ports: _, managed: _, frontends: _ } =
-            self;
+        let Self {
+            endpoints,
+            identities,
+            label,
+            selectors,
+            vips: _,
+            ports: _,
+            managed: _,
+            frontends: _,
+            masquerades: _,
+        } = self;
         let is_listed =
             |ip| endpoints.contains(ip) && identities.get(ip).is_none_or(|known| known.matches(endpoint));
         endpoint.ips.iter().any(is_listed)

@@ -14,6 +14,7 @@ use super::State;
 use crate::{
     cluster::{
         Cluster, Endpoint, EndpointChanges, Network, Node, NodeKind, NodePort, PortRanges, ServiceChanges,
+        Translation,
     },
     tables::{PublishedMatch, PublishedPorts, PublishedTarget, Tables, event::Underlay},
 };
@@ -100,23 +101,17 @@ impl State {
     /// Adds the published ports and host ports that containers can reach, and the addresses of all nodes.
     pub(super) fn add_container_ports(&self, tables: &mut Tables, cluster: &Cluster, underlay: &Underlay) {
         let count = tables.published.len();
-        for (at, to) in &cluster.published {
-            let network = to.service.network();
-            if !self.is_reached_by_egress(network) {
-                continue;
-            }
+        for frontend in
+            cluster.published_frontends().filter(|port| self.is_reached_by_egress(port.to.network()))
+        {
+            let network = frontend.to.network();
             let host = self.ports.iter().find(|(id, side)| side.peer.is_host() && id.network() == network);
-            let Some(((_, host), service)) = host.zip(cluster.services.get(&to.service)) else { continue };
-            for vip in &service.vips {
-                let address =
-                    if vip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-                let target = PublishedTarget {
-                    vip: (*vip, cluster.vip_port(*at, to)).into(),
-                    host_port: host.ifindex,
-                    mtu: 0,
-                    vni: None,
-                };
-                tables.published.insert(from_container(*at, address), Some(target));
+            let Some((_, host)) = host else { continue };
+            for Translation { to, .. } in frontend.translations {
+                let any =
+                    if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+                let target = PublishedTarget { vip: to, host_port: host.ifindex, mtu: 0, vni: None };
+                tables.published.insert(from_container(frontend.at, any), Some(target));
             }
         }
         for node in cluster.nodes.values() {
@@ -177,12 +172,15 @@ fn host_port_entries(
     ips: &[IpAddr],
 ) -> PublishedPorts {
     let mut entries = PublishedPorts::new();
-    for port in ports.ports() {
-        for &address in addresses.iter().filter(|ip| port.bound_address().is_none_or(|only| only == **ip)) {
-            if let Some(to) = port.targets(ips).find(|to| to.is_ipv4() == address.is_ipv4()) {
-                let at = from_container(NodePort { port: port.port, protocol: port.protocol }, address);
-                entries.insert(at, Some(PublishedTarget::container(to, network.vni)));
-            }
+    for Translation { protocol, address, port, to, .. } in
+        ports.ports().flat_map(|port| port.translations(ips))
+    {
+        let is_open = |ip: &&IpAddr| ip.is_ipv4() == to.is_ipv4() && address.is_none_or(|only| only == **ip);
+        for ip in addresses.iter().filter(is_open) {
+            entries.insert(
+                from_container(NodePort { port, protocol }, *ip),
+                Some(PublishedTarget::container(to, network.vni)),
+            );
         }
     }
     entries

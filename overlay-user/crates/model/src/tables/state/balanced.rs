@@ -1,4 +1,4 @@
-//! Derives the published ports that XDP balances from the DNAT rules, so that both paths admit the same packets.
+//! The entries of the frontends that XDP or TC balances. They admit the same packets as the DNAT rules.
 
 use std::{
     collections::BTreeMap,
@@ -6,41 +6,47 @@ use std::{
 };
 
 use overlay_common::header::protocol;
-use overlay_host::firewall::Translation;
-use overlay_model::{
-    cluster::Protocol,
-    tables::{PublishedMatch, PublishedPorts, PublishedTarget, state::State},
+
+use super::State;
+use crate::{
+    cluster::{Protocol, Translation},
+    tables::{PublishedMatch, PublishedPorts, PublishedTarget},
 };
 
-use crate::agent::endpoints::Bindings;
-
-/// The entries for these rules. XDP balances the ports of services in unencrypted networks, unless netfilter must uphold a
-/// deny rule there.
-pub(super) fn ports(translations: &[Translation], state: &State, bindings: &Bindings) -> PublishedPorts {
-    let Some(cluster) = state.cluster() else { return PublishedPorts::new() };
-    let networks: BTreeMap<_, _> = (bindings.of_host())
-        .filter(|(id, _)| cluster.networks.get(id.network()).is_some_and(|network| !network.encrypted))
-        .filter_map(|(id, _)| Some((id.network(), (state.bound(id)?, state.mtu(id.network())?))))
-        .collect();
-    let services =
-        cluster.services.iter().filter_map(|(id, service)| Some((service, networks.get(id.network())?)));
-    let vips: BTreeMap<IpAddr, _> =
-        services.flat_map(|(service, network)| service.vips.iter().map(|vip| (*vip, *network))).collect();
-    let exemptions: Vec<_> = (networks.iter())
-        .filter_map(|(name, (host_port, _))| Some((*host_port, state.deny_exemptions(name)?.destinations)))
-        .collect();
-    let is_exempt = |vip: IpAddr, port| {
-        exemptions.iter().all(|(of, exempt)| *of != port || exempt.iter().any(|net| net.contains(&vip)))
-    };
-    entries(translations, |vip| {
-        vips.get(&vip.ip())
-            .filter(|(host_port, _)| is_exempt(vip.ip(), *host_port))
-            .map(|&(host_port, mtu)| PublishedTarget { vip, host_port, mtu, vni: None })
-    })
+impl State {
+    /// The entries for these rules. The programs balance the ports of services in unencrypted networks, unless netfilter must
+    /// uphold a deny rule or masquerade all clients.
+    pub fn balanced_ports(&self, translations: &[Translation]) -> PublishedPorts {
+        let Some(cluster) = self.cluster() else { return PublishedPorts::new() };
+        let networks: BTreeMap<_, _> = self
+            .ports
+            .iter()
+            .filter(|(_, side)| side.peer.is_host())
+            .filter(|(id, _)| cluster.networks.get(id.network()).is_some_and(|network| !network.encrypted))
+            .filter_map(|(id, side)| Some((id.network(), (side.ifindex, self.mtu(id.network())?))))
+            .collect();
+        let services = cluster
+            .services
+            .iter()
+            .filter(|(_, service)| !service.masquerades)
+            .filter_map(|(id, service)| Some((service, networks.get(id.network())?)));
+        let vips: BTreeMap<IpAddr, _> =
+            services.flat_map(|(service, network)| service.vips.iter().map(|vip| (*vip, *network))).collect();
+        let exemptions: Vec<_> = (networks.iter())
+            .filter_map(|(name, (host_port, _))| Some((*host_port, self.deny_exemptions(name)?.destinations)))
+            .collect();
+        let is_exempt = |vip: IpAddr, port| {
+            exemptions.iter().all(|(of, exempt)| *of != port || exempt.iter().any(|net| net.contains(&vip)))
+        };
+        entries(translations, |vip| {
+            vips.get(&vip.ip())
+                .filter(|(host_port, _)| is_exempt(vip.ip(), *host_port))
+                .map(|&(host_port, mtu)| PublishedTarget { vip, host_port, mtu, vni: None })
+        })
+    }
 }
 
-/// In nftables the first rule that matches wins, and in the map the most specific entry. So only the first target of an
-/// address and port gets entries, and one without a target leaves the other clients to netfilter.
+/// Only the first target of an address and port gets entries. An entry without a target leaves the other clients to netfilter.
 fn entries(
     translations: &[Translation],
     target: impl Fn(SocketAddr) -> Option<PublishedTarget>,
@@ -74,9 +80,8 @@ fn entries(
 
 #[cfg(test)]
 mod tests {
-    use overlay_model::tables::Ifindex;
-
     use super::*;
+    use crate::tables::Ifindex;
 
     /// The entries for rules of TCP port 80, each given as its address, source range and target.
     fn balanced(rules: &[[&str; 3]]) -> Vec<String> {
