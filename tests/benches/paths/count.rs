@@ -5,6 +5,7 @@
 
 mod forwarding;
 mod iperf3;
+mod node_ports;
 mod pktgen;
 mod profile;
 mod windows;
@@ -18,7 +19,7 @@ use aya::{
 };
 use overlay_lab::traffic::{Kind, Pair, Window};
 
-pub(crate) use self::forwarding::MODES as FORWARDING_MODES;
+pub(crate) use self::{forwarding::MODES as FORWARDING_MODES, node_ports::MODE as NFTABLES_MODE};
 use self::{iperf3::Iperf3, pktgen::Flow, windows::Meter};
 use crate::{
     modes::{self, Ends, Mode, SharedEngines},
@@ -45,6 +46,8 @@ pub(crate) fn run(workloads: &[String], options: &Options) -> Result<()> {
         let meter = Meter { mode: name, profile: options.profile };
         let counted = if FORWARDING_MODES.contains(&name) {
             forwarding::count(meter)
+        } else if name == NFTABLES_MODE {
+            node_ports::count(meter)
         } else {
             modes::start(name, &mut shared)
                 .and_then(|mode| workloads.iter().try_for_each(|workload| count(&*mode, workload, meter)))

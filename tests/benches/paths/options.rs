@@ -70,7 +70,11 @@ pub(crate) enum Load {
 impl Options {
     /// The modes to measure, in the order of the report.
     pub(crate) fn modes(&self) -> Result<Vec<&'static str>> {
-        let counted_only: &[&str] = if self.count.is_empty() { &[] } else { &count::FORWARDING_MODES };
+        let counted_only: &[&str] = if self.count.is_empty() {
+            &[]
+        } else {
+            &[&count::FORWARDING_MODES[..], &[count::NFTABLES_MODE]].concat()
+        };
         let mut modes = select(&[&modes::ALL, counted_only].concat(), &self.modes, "mode", |name| name)?;
         if self.modes.is_empty() {
             modes.retain(|name| !modes::OPT_IN.contains(name));

@@ -128,13 +128,15 @@ impl Cluster {
             let external = addresses::external(node, 0).subnet(family);
             self.outside.ip(&format!("route add {external} via {}", addresses::node(node).of(family)))?;
         }
+        let server = format!("http://{}:{API_PORT}", addresses::SERVER.v4);
         let kubeconfig = json!({
             "apiVersion": "v1",
             "kind": "Config",
             "current-context": "lab",
             "contexts": [{ "name": "lab", "context": { "cluster": "lab", "user": "lab" } }],
             "users": [{ "name": "lab", "user": {} }],
-            "clusters": [{ "name": "lab", "cluster": { "server": format!("http://{}:{API_PORT}", addresses::SERVER.v4) } }],
+            // Without a list of its own, the client needs the system's certificates, which a test VM lacks.
+            "clusters": [{ "name": "lab", "cluster": { "server": server, "certificate-authority-data": "Cg==" } }],
         });
         let path = host.dir.join("kubeconfig");
         fs::write(&path, kubeconfig.to_string())?;

@@ -56,7 +56,7 @@ const NIC_MODES: [&str; 8] = ["hosts", "routed", "redirect", "headers", "bridge"
 /// The modes that count one node alone. They need NICs, and have workloads of their own.
 const FORWARDING: [&str; 5] = ["nodeport", "nodeport-tc", "nodeport-xdp", "kube-proxy", "kube-proxy-nft"];
 /// The modes that have a budget.
-const BUDGETED: [&str; 2] = ["ours", "netkit"];
+const BUDGETED: [&str; 3] = ["ours", "netkit", "nftables"];
 /// The workloads of the project's own client and server.
 const OWN: [&str; 4] = ["rr", "udp-rr", "crr", "stream"];
 /// The default workloads with NICs.
@@ -74,7 +74,7 @@ struct Options {
     /// Run on this Debian kernel only.
     #[arg(long, value_name = "SERIES", value_parser = SERIES)]
     kernel: Option<String>,
-    /// Only these modes, separated by commas: those of `cargo xtask bench`. With NICs also nodeport, nodeport-tc,
+    /// Only these modes, separated by commas: those of `cargo xtask bench`, and nftables for the cost of our tables. With NICs also nodeport, nodeport-tc,
     /// nodeport-xdp, kube-proxy and kube-proxy-nft, which count a packet on one Kubernetes node alone.
     #[arg(long, value_delimiter = ',')]
     modes: Vec<String>,

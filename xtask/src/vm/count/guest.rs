@@ -18,7 +18,8 @@ const CIPHERS: [&str; 6] = ["wireguard", "esp4", "xfrm_user", "seqiv", "gcm", "a
 /// The module for AES-GCM tags with CLMUL. Newer kernels have it in their crypto library.
 const GHASH: &str = "ghash_clmulni_intel";
 /// The modules and programs that single modes and workloads need.
-const NEEDS: [(&str, &[&str], &[&str]); 4] = [
+const NEEDS: [(&str, &[&str], &[&str]); 5] = [
+    ("nftables", &["nft_chain_nat", "nft_ct", "nft_fib_inet", "nft_masq", "nft_nat"], &["nft"]),
     ("egress", &["nft_chain_nat", "nft_ct", "nft_fib_inet", "nft_masq"], &[]),
     (
         "docker0",

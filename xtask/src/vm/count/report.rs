@@ -15,7 +15,7 @@ use crate::ui;
 pub(super) const IN_PROGRAMS: &str = "rr-programs";
 
 /// The figures, and their headings.
-const FIGURES: [(&str, &str); 9] = [
+const FIGURES: [(&str, &str); 15] = [
     ("iperf3", "64 KiB of iperf3"),
     ("rr", "TCP round trip"),
     (IN_PROGRAMS, "of it in our programs"),
@@ -25,6 +25,12 @@ const FIGURES: [(&str, &str); 9] = [
     ("pktgen", "64-byte packet"),
     ("forward", "forwarded packet"),
     ("flood", "foreign VXLAN packet"),
+    ("nodeport-1", "to the only NodePort"),
+    ("nodeport-2000", "to the last of 2000"),
+    ("host-1", "to the host beside 1"),
+    ("host-2000", "beside 2000"),
+    ("host-rr", "the host's round trip"),
+    ("host-rr-least", "with one masquerade rule"),
 ];
 
 /// The modes that are also compared with a baseline other than plain hosts.
