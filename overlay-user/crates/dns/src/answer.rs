@@ -4,9 +4,13 @@ use std::net::IpAddr;
 
 use hickory_proto::{
     op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode},
-    rr::{DNSClass, Name, RData, Record, RecordType, rdata::PTR},
+    rr::{
+        DNSClass, Name, RData, Record, RecordType,
+        rdata::{PTR, SOA},
+    },
     serialize::binary::{BinDecodable as _, BinDecoder},
 };
+use ipnet::IpNet;
 use overlay_common::dns::DOMAIN;
 
 use crate::{
@@ -16,6 +20,8 @@ use crate::{
 
 /// Short, because a container that is recreated has another address.
 const TTL_SECONDS: u32 = 5;
+/// Shorter, because clients wait for the name of a container that is starting.
+const NEGATIVE_TTL_SECONDS: u32 = 1;
 /// The size of a UDP message that we announce, as DNS Flag Day 2020 recommends.
 const UDP_PAYLOAD: u16 = 1232;
 /// More addresses than these do not fit into a message.
@@ -86,13 +92,23 @@ impl Request {
             return Answer::Respond(self.fail(ResponseCode::Refused));
         }
         let name = text(&question.name);
-        if let Some(found) = reversed(&question.name, &name).and_then(|ip| names.name_of(client, ip)) {
-            let Some(found) = found else { return self.respond(question, ResponseCode::NXDomain, []) };
+        if let Some(prefix) = reversed(&question.name, &name).filter(|prefix| names.contains(client, *prefix))
+        {
+            if prefix.prefix_len() < prefix.max_prefix_len() {
+                return self.respond(question, ResponseCode::NoError, []);
+            }
+            let Some(found) = names.name_of(client, prefix.addr()) else {
+                return self.respond(question, ResponseCode::NXDomain, []);
+            };
             let target = Name::from_labels(found.split_terminator('.').map(str::as_bytes)).ok();
             let target = target.filter(|_| matches!(question.query_type, RecordType::PTR | RecordType::ANY));
             return self.respond(question, ResponseCode::NoError, target.map(|name| RData::PTR(PTR(name))));
         }
         let is_internal = name.rsplit('.').next() == Some(DOMAIN);
+        // Resolvers take a missing name to have no names below it (RFC 8020).
+        let negative = || {
+            if names.has_descendants(client, &name) { ResponseCode::NoError } else { ResponseCode::NXDomain }
+        };
         match names.find(client, &name) {
             // An alias such as example.com hides only the addresses of that domain, as in Docker's DNS.
             Found::Ips(_)
@@ -111,11 +127,11 @@ impl Request {
                     ips.into_iter().take(MAX_ANSWERS).map(RData::from),
                 )
             }
-            Found::Missing => self.respond(question, ResponseCode::NXDomain, []),
+            Found::Missing => self.respond(question, negative(), []),
             // The client then tries its next server.
             Found::OfPodman => Answer::Respond(self.fail(ResponseCode::ServFail)),
             // musl gives up its search at SERVFAIL, and `DOMAIN` is in the search list.
-            Found::Foreign if is_internal => Answer::Forward(ResponseCode::NXDomain),
+            Found::Foreign if is_internal => Answer::Forward(negative()),
             Found::Foreign => Answer::Forward(ResponseCode::ServFail),
         }
     }
@@ -149,14 +165,28 @@ fn text(name: &Name) -> String {
     text
 }
 
-/// The address that a name below `in-addr.arpa` or `ip6.arpa` stands for.
-fn reversed(name: &Name, text: &str) -> Option<IpAddr> {
-    let prefix = (text.rsplit('.').next() == Some("arpa")).then(|| name.parse_arpa_name().ok())??;
-    (prefix.prefix_len() == prefix.max_prefix_len()).then(|| prefix.addr())
+/// The prefix that a name below `in-addr.arpa` or `ip6.arpa` stands for.
+fn reversed(name: &Name, text: &str) -> Option<IpNet> {
+    (text.rsplit('.').next() == Some("arpa")).then(|| name.parse_arpa_name().ok())?
+}
+
+/// The record that lets a resolver cache a negative answer (RFC 2308 section 3); `None` for any other response.
+fn soa(response: &Message) -> Option<Record> {
+    let (name, code) = (&response.queries.first()?.name, response.metadata.response_code);
+    let has_no_data =
+        code == ResponseCode::NoError && response.answers.is_empty() && !response.metadata.truncation;
+    if !has_no_data && code != ResponseCode::NXDomain {
+        return None;
+    }
+    let existing = if has_no_data { name.clone() } else { name.base_name() };
+    let zone = if text(&name.trim_to(1)) == DOMAIN { existing.trim_to(2) } else { existing };
+    let data = SOA::new(zone.clone(), Name::root(), 1, 0, 0, 0, NEGATIVE_TTL_SECONDS);
+    Some(Record::from_rdata(zone, NEGATIVE_TTL_SECONDS, RData::SOA(data)))
 }
 
 /// Encodes a response. One that is too long keeps the answers that fit, for clients that do not retry over TCP.
 pub(crate) fn encode(mut response: Message, limit: usize) -> Option<Vec<u8>> {
+    response.authorities.extend(soa(&response));
     loop {
         let bytes = response.to_vec().ok()?;
         if bytes.len() <= limit {

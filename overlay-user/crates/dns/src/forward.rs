@@ -1,14 +1,16 @@
 //! Forwards a query to the host's resolvers, from the host's network namespace.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use hickory_proto::{
-    op::{Header, MessageType, ResponseCode},
+    op::{Header, MessageType, Query, ResponseCode},
     serialize::binary::{BinDecodable as _, BinDecoder},
 };
 use overlay_common::dns::PORT;
@@ -23,6 +25,11 @@ use tokio::{
 
 /// How long a resolver has before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(800);
+/// After this many queries in a row without a response, a resolver is asked last. It may have private names that the others
+/// lack, so one slow lookup must not suffice.
+const MAX_MISSES: u32 = 3;
+/// After this time it is asked first again.
+const DEMOTION: Duration = Duration::from_secs(10);
 /// How many queries of one client the resolvers have at once. A default socket buffer holds about twice as many, so one client
 /// cannot make a resolver drop the queries of others.
 pub(crate) const MAX_IN_FLIGHT: usize = 128;
@@ -49,24 +56,68 @@ pub(crate) fn resolvers(resolv_conf: &[u8]) -> Vec<SocketAddr> {
     if listed.is_empty() { vec![(Ipv4Addr::LOCALHOST, PORT).into()] } else { listed }
 }
 
+/// The resolvers that have stayed silent since a later one responded.
+#[derive(Clone, Default)]
+pub(crate) struct Outages(Arc<Mutex<BTreeMap<SocketAddr, Outage>>>);
+
+struct Outage {
+    misses: u32,
+    last: Instant,
+}
+
+impl Outages {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Outage>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The order in which to ask these resolvers.
+    pub(crate) fn ordered(&self, resolvers: &[SocketAddr], now: Instant) -> Vec<SocketAddr> {
+        let (all, mut ordered) = (self.lock(), resolvers.to_vec());
+        let is_down = |outage: &Outage| outage.misses >= MAX_MISSES && now < outage.last + DEMOTION;
+        ordered.sort_by_key(|resolver| all.get(resolver).is_some_and(is_down));
+        ordered
+    }
+
+    /// Records the response of one of the resolvers that are `waiting`, and removes it and those before it from them.
+    fn record(&self, resolver: SocketAddr, waiting: &mut Vec<SocketAddr>) {
+        let (mut all, last) = (self.lock(), Instant::now());
+        let count = waiting.iter().position(|other| *other == resolver).map_or(0, |index| index + 1);
+        for silent in waiting.drain(..count) {
+            let misses = all.get(&silent).map_or(1, |outage| outage.misses.saturating_add(1));
+            all.insert(silent, Outage { misses, last });
+        }
+        all.remove(&resolver);
+    }
+}
+
 /// The first response that is not a failure, or else the last failure. `in_flight` is the client's.
 pub(crate) async fn forward(
     query: &[u8],
     is_tcp: bool,
     resolvers: &[SocketAddr],
     in_flight: &Semaphore,
+    outages: &Outages,
 ) -> Option<Vec<u8>> {
     let mut failure = None;
     let ask_in_turn = async {
         let _permit = in_flight.acquire().await.ok()?;
-        let (mut next, mut asked) = (resolvers.iter(), FuturesUnordered::new());
+        let mut waiting = outages.ordered(resolvers, Instant::now());
+        let (mut next, mut asked) = (waiting.clone().into_iter(), FuturesUnordered::new());
         loop {
-            asked.extend(next.next().map(|resolver| exchange(query, is_tcp, *resolver)));
+            asked.extend(
+                next.next()
+                    .map(|resolver| async move { (resolver, exchange(query, is_tcp, resolver).await) }),
+            );
             select! {
                 result = asked.next() => match result? {
-                    Ok((response, ResponseCode::ServFail | ResponseCode::Refused)) => failure = Some(response),
-                    Ok((response, _)) => return Some(response),
-                    Err(error) => tracing::debug!(%error, "a resolver does not respond"),
+                    (resolver, Ok((response, code))) => {
+                        outages.record(resolver, &mut waiting);
+                        if !matches!(code, ResponseCode::ServFail | ResponseCode::Refused) {
+                            return Some(response);
+                        }
+                        failure = Some(response);
+                    }
+                    (_, Err(error)) => tracing::debug!(%error, "a resolver does not respond"),
                 },
                 () = sleep(HEAD_START) => {}
             }
@@ -105,9 +156,17 @@ async fn exchange(query: &[u8], is_tcp: bool, resolver: SocketAddr) -> io::Resul
     }
 }
 
-/// `None` unless the message is a response with the query's ID.
+/// `None` unless the message is a response with the query's ID and question (RFC 5452 section 9.1). An error about the
+/// message itself may lack the question.
 fn response_code(query: &[u8], response: &[u8]) -> Option<ResponseCode> {
-    let metadata = Header::read(&mut BinDecoder::new(response)).ok()?.metadata;
-    (metadata.message_type == MessageType::Response && response.get(..2) == query.get(..2))
-        .then_some(metadata.response_code)
+    let read = |message| {
+        let mut decoder = BinDecoder::new(message);
+        let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
+        Some((metadata, if counts.queries == 0 { None } else { Some(Query::read(&mut decoder).ok()?) }))
+    };
+    let ((sent, asked), (received, answered)) = (read(query)?, read(response)?);
+    let is_error = !matches!(received.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+    let has_question = answered == asked || answered.is_none() && is_error;
+    (received.message_type == MessageType::Response && received.id == sent.id && has_question)
+        .then_some(received.response_code)
 }

@@ -1,7 +1,11 @@
 //! Looks names and addresses up in the zone, as a client sees it.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
+use ipnet::IpNet;
 use overlay_common::dns::{DOMAIN, PORT};
 
 use crate::{
@@ -26,6 +30,8 @@ pub(crate) struct Names {
 struct Index {
     by_name: Vec<(u32, u32)>,
     by_ip: Vec<(u32, u32)>,
+    /// What follows each dot in its names.
+    parents: BTreeSet<Box<str>>,
 }
 
 /// The result of looking a name up.
@@ -46,6 +52,13 @@ impl Index {
         Self {
             by_name: sorted(&network.hosts, |host| &host.names),
             by_ip: sorted(&network.hosts, |host| &host.ips),
+            parents: network
+                .hosts
+                .iter()
+                .flat_map(|host| &host.names)
+                .flat_map(|name| parents(name))
+                .map(Into::into)
+                .collect(),
         }
     }
 }
@@ -134,12 +147,32 @@ impl Names {
         }
         let Some(relative) = relative else { return Found::Foreign };
         let last = relative.rsplit('.').next().unwrap_or_default();
-        match self.networks(client).any(|(network, _)| network.name == last) {
-            // Resolvers take a missing name to have no names below it (RFC 8020).
-            true if last == relative => Found::Ips(Vec::new()),
-            true => Found::Missing,
-            false => Found::Foreign,
+        if self.networks(client).any(|(network, _)| network.name == last) {
+            Found::Missing
+        } else {
+            Found::Foreign
         }
+    }
+
+    /// Whether there are names below one that ends in `DOMAIN` or in Podman's domain.
+    pub(crate) fn has_descendants(&self, client: &Client, name: &str) -> bool {
+        let relative =
+            name.strip_suffix(PODMAN_DOMAIN).or_else(|| name.strip_suffix(DOMAIN)?.strip_suffix('.'));
+        let Some(relative) = relative else { return name == DOMAIN };
+        self.networks(client).any(|(network, index)| {
+            let aliases =
+                client.domains.iter().filter(|(_, of)| *of == network.name).map(|(domain, _)| domain);
+            let is_parent_in = |domain: &String| {
+                let host = relative.strip_suffix(domain).and_then(|host| host.strip_suffix('.'));
+                relative == domain || host.is_some_and(|host| index.parents.contains(host))
+            };
+            index.parents.contains(relative) || aliases.chain([&network.name]).any(is_parent_in)
+        })
+    }
+
+    /// Whether one of the client's networks contains a prefix.
+    pub(crate) fn contains(&self, client: &Client, prefix: IpNet) -> bool {
+        self.networks(client).flat_map(|(network, _)| &network.subnets).any(|subnet| subnet.contains(&prefix))
     }
 
     /// The addresses of the best hosts with a name: those in the client's project, then by network, then by kind.
@@ -163,15 +196,18 @@ impl Names {
         best.map(|_| ips)
     }
 
-    /// The full name of an address. The outer `None`: it is in none of the client's networks.
-    #[expect(clippy::option_option, reason = "as documented")]
-    pub(crate) fn name_of(&self, client: &Client, ip: IpAddr) -> Option<Option<String>> {
+    /// The full name of an address.
+    pub(crate) fn name_of(&self, client: &Client, ip: IpAddr) -> Option<String> {
         let has_ip = |network: &Network| network.subnets.iter().any(|subnet| subnet.contains(&ip));
         let (network, index) = self.networks(client).find(|(network, _)| has_ip(network))?;
         let mut hosts = with_key(&network.hosts, &index.by_ip, |host| &host.ips, |own| own.cmp(&ip));
         let name = hosts.find(|host| host.kind != Kind::Backends).and_then(|host| host.names.first());
-        Some(name.map(|name| format!("{name}.{}.{DOMAIN}.", network.name)))
+        name.map(|name| format!("{name}.{}.{DOMAIN}.", network.name))
     }
+}
+
+fn parents(name: &str) -> impl Iterator<Item = &str> {
+    name.match_indices('.').map(|(dot, _)| &name[dot + 1..])
 }
 
 fn sorted<K: Ord>(hosts: &[Host], keys: fn(&Host) -> &[K]) -> Vec<(u32, u32)> {

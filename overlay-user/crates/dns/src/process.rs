@@ -25,7 +25,7 @@ use rustix::{
 use tokio::{io::unix::AsyncFd, select, sync::Semaphore, task::JoinSet, time::sleep};
 
 use crate::{
-    forward::{MAX_IN_FLIGHT, forward, resolvers},
+    forward::{MAX_IN_FLIGHT, Outages, forward, resolvers},
     frame,
     podman::{Bridge, bridge_files},
     server::{Query, Server},
@@ -101,6 +101,7 @@ struct Process {
     forwards: JoinSet<(Query, Option<Vec<u8>>)>,
     /// By the ports of the clients with forwarded queries.
     in_flight: BTreeMap<u32, Arc<Semaphore>>,
+    outages: Outages,
 }
 
 impl Process {
@@ -116,6 +117,7 @@ impl Process {
             outdated_since: None,
             forwards,
             in_flight: BTreeMap::new(),
+            outages: Outages::default(),
         }
     }
 
@@ -188,8 +190,9 @@ impl Process {
         for (query, resolvers) in self.server.forwards.drain(..) {
             let permits = self.in_flight.entry(query.peer.port);
             let permits = Arc::clone(permits.or_insert_with(|| Semaphore::new(MAX_IN_FLIGHT).into()));
+            let outages = self.outages.clone();
             self.forwards.spawn(async move {
-                let response = forward(&query.bytes, query.is_tcp, &resolvers, &permits).await;
+                let response = forward(&query.bytes, query.is_tcp, &resolvers, &permits, &outages).await;
                 (query, response)
             });
         }

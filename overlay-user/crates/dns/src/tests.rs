@@ -1,6 +1,10 @@
 //! Tests of the server without its device.
 
-use std::time::{Duration, Instant};
+use std::{
+    net::UdpSocket,
+    thread,
+    time::{Duration, Instant},
+};
 
 use etherparse::PacketBuilder;
 use hickory_proto::{
@@ -9,8 +13,10 @@ use hickory_proto::{
 };
 use overlay_common::dns::port_mac;
 use proptest::{collection::vec, prelude::*};
+use tokio::sync::Semaphore;
 
 use crate::{
+    forward::{Outages, forward},
     podman::Bridge,
     server::Server,
     zone::{Client, Host, Kind, Network, PodmanClient, Resolvers, Zone},
@@ -30,6 +36,7 @@ fn zone() -> Zone {
     let mut hosts = vec![
         host("db", 2, Kind::Endpoint, Some("shop")),
         host("db", 3, Kind::Endpoint, Some("blog")),
+        host("api.eu.shop", 6, Kind::Endpoint, None),
         host("web", 4, Kind::Endpoint, None),
         host("web", 5, Kind::Service, None),
     ];
@@ -37,7 +44,8 @@ fn zone() -> Zone {
     let client = Client { networks: vec![0], mtu: 1450, ..Client::default() };
     let of_shop =
         Client { project: Some("shop".into()), resolvers: vec![Resolvers::default()], ..client.clone() };
-    let networks = vec![Network { name: "blue".into(), subnets: Vec::new(), hosts }];
+    let networks =
+        vec![Network { name: "blue".into(), subnets: vec!["10.1.0.0/16".parse().expect("a subnet")], hosts }];
     Zone { networks, clients: [(1, of_shop), (2, client)].into(), ..Zone::default() }
 }
 
@@ -142,6 +150,58 @@ fn clients_with_many_open_queries_leave_room_for_others() {
     }
     assert!(ask(server, 1, "example.test.").is_none());
     assert_eq!(server.forwards.len(), 1);
+}
+
+#[test]
+fn a_negative_answer_has_an_soa_and_denies_only_names_without_descendants() {
+    use ResponseCode::{NXDomain, NoError};
+    let server = &mut server();
+    for (name, code) in [
+        ("internal.", NoError),
+        ("blue.internal.", NoError),
+        ("shop.blue.internal.", NoError),
+        ("eu.shop.blue.internal.", NoError),
+        ("eu.shop.internal.", NoError),
+        ("0.1.10.in-addr.arpa.", NoError),
+        ("u.shop.blue.internal.", NXDomain),
+        ("other.internal.", NXDomain),
+        ("99.0.1.10.in-addr.arpa.", NXDomain),
+    ] {
+        let response = ask(server, 2, name).expect("a response");
+        assert_eq!((response.metadata.response_code, response.answers.len()), (code, 0), "{name}");
+        let [soa] = &response.authorities[..] else { panic!("{response}") };
+        assert!(
+            soa.record_type() == RecordType::SOA && soa.name.zone_of(&response.queries[0].name),
+            "{response}"
+        );
+    }
+    assert_eq!(ask(server, 2, "api.eu.shop.blue.internal.").expect("a response").authorities, []);
+}
+
+#[tokio::test]
+async fn a_reply_to_another_question_is_ignored_and_a_silent_resolver_is_asked_last() {
+    let [silent, live] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("bound"));
+    let resolvers = [&silent, &live].map(|socket| socket.local_addr().expect("an address"));
+    let asked = query("example.test.");
+    let reply = |name| [&asked[..2], &[0x81, 0x80], &query(name)[4..]].concat();
+    let replies = [reply("exemple.test."), reply("Example.test.")];
+    let expected = Some(replies[1].clone());
+    thread::spawn(move || {
+        while let Ok((_, from)) = live.recv_from(&mut [0; 512]) {
+            for reply in &replies {
+                live.send_to(reply, from).expect("sent");
+            }
+        }
+    });
+    silent.set_nonblocking(true).expect("set");
+    let (outages, permits) = (Outages::default(), Semaphore::new(1));
+    for _ in 0..3 {
+        assert_eq!(outages.ordered(&resolvers, Instant::now()), resolvers);
+        assert_eq!(forward(&asked, false, &resolvers, &permits, &outages).await, expected);
+    }
+    silent.recv(&mut [0; 512]).expect("it was asked first");
+    assert_eq!(outages.ordered(&resolvers, Instant::now()), [resolvers[1], resolvers[0]]);
+    assert_eq!(outages.ordered(&resolvers, Instant::now() + Duration::from_secs(10)), resolvers);
 }
 
 proptest! {
