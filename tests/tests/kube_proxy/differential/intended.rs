@@ -143,8 +143,12 @@ fn hairpins_from_the_service_address(case: &Case<'_>) -> bool {
     let Aspect::Source { backend, kube_proxy: Source::NodeInPodCidr(_), ours } = case.aspect else {
         return false;
     };
-    let is_node_port = matches!(case.probe.frontend, Frontend::NodePort(node) if *ours == Source::Node(node));
-    *backend == case.probe.client && (*ours == Source::Service || is_node_port)
+    let node = match case.probe.frontend {
+        Frontend::ClusterIp => None,
+        Frontend::NodePort(node) => Some(node),
+        Frontend::ExternalIp => case.before.at_node.map(|(node, _)| node),
+    };
+    *backend == case.probe.client && (*ours == Source::Service || node.map(Source::Node) == Some(*ours))
 }
 
 fn masquerades_to_the_host(case: &Case<'_>) -> bool {
