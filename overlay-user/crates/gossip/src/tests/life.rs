@@ -7,6 +7,7 @@ mod edits;
 mod history;
 mod limits;
 mod members;
+mod merges;
 mod net;
 mod objects;
 mod oracle;

@@ -2,7 +2,10 @@
 //!
 //! Each node that has a replica of such an edit publishes the report before it gives up the replica.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use super::{Machine, clock::counts};
 use crate::membership::{
@@ -34,6 +37,21 @@ fn reports(set: &RecordSet) -> impl Iterator<Item = (u64, &Key, &LostEdit)> {
     })
 }
 
+/// The updates before a record's last one that the winner lacks, with their runs. Only its author can repeat an update.
+fn earlier_updates<'l>(own: &'l Lineage, winner: &Lineage) -> Vec<(&'l Stamp, Option<u64>)> {
+    let stamps: BTreeSet<&Stamp> = own.settings.values().collect();
+    // A node that remembers an update also remembers its later ones.
+    let mut first_of_run = BTreeMap::new();
+    for stamp in stamps.into_iter().rev().filter(|stamp| **stamp != own.stamp) {
+        let Some(run) = own.knew.run_of(stamp) else { continue };
+        let author = History::author(&stamp.node, run);
+        if winner.knew.lacks(&author, stamp.count) {
+            first_of_run.insert(author, (stamp, Some(run)));
+        }
+    }
+    first_of_run.into_values().collect()
+}
+
 impl Machine {
     /// The lost edits of the cluster with their objects, earliest first.
     pub fn lost_edits(&self) -> Vec<(Key, LostEdit)> {
@@ -44,7 +62,10 @@ impl Machine {
         let current =
             all.filter(|(count, key, lost)| !is_merging(lost) && !self.is_resolved(*count, key, lost));
         let distinct: BTreeMap<_, _> = current.map(|(count, key, lost)| ((count, key), lost)).collect();
-        distinct.into_iter().map(|((_, key), lost)| (key.clone(), lost.clone())).collect()
+        let mut named = BTreeSet::new();
+        let distinct =
+            distinct.into_iter().filter(|((_, key), lost)| named.insert((*key, &lost.node, &lost.command)));
+        distinct.map(|((_, key), lost)| (key.clone(), lost.clone())).collect()
     }
 
     /// The least number of lost edits that `lost_edits` lacks. Several nodes may have counted the same ones.
@@ -98,15 +119,23 @@ impl Machine {
 
     /// Reports this node's replicas that have lost.
     pub(super) fn report_lost_replicas<R: Editable>(&mut self) {
+        let found = self.count;
         let lost = R::table(self.known.index()).all().filter_map(|(id, winner, replicas)| {
             let own = replicas.get(self.name.as_str())?;
             let cause = self.cause(id, own, winner)?;
             let command = own.command(id, winner.and_then(Replicated::value))?;
-            let run = R::table(self.known.index()).lineage(id, own).map(|lineage| lineage.run);
-            let Stamp { count, node } = own.stamp().clone();
-            Some((count, R::key(id), LostEdit { node, cause, command, run, found: self.count }))
+            let [lineage, of_winner] =
+                [Some(own), winner].map(|record| R::table(self.known.index()).lineage(id, record?));
+            let mut edits = vec![(own.stamp(), lineage.map(|lineage| lineage.run))];
+            if let (Cause::Unmerged(_), Some(lineage), Some(of_winner)) = (&cause, lineage, of_winner) {
+                edits.extend(earlier_updates(lineage, of_winner));
+            }
+            Some(edits.into_iter().map(move |(Stamp { count, node }, run)| {
+                let (node, cause, command) = (node.clone(), cause.clone(), command.clone());
+                (*count, R::key(id), LostEdit { node, cause, command, run, found })
+            }))
         });
-        for (count, key, lost) in lost.collect::<Vec<_>>() {
+        for (count, key, lost) in lost.flatten().collect::<Vec<_>>() {
             self.publish_report(count, key, lost);
         }
     }
@@ -153,7 +182,7 @@ impl Machine {
         }
     }
 
-    fn count_unlisted(&mut self, more: usize) {
+    pub(super) fn count_unlisted(&mut self, more: usize) {
         let found = self.count;
         self.announce_member(|own| {
             let edits = own.unlisted.map_or(0, |unlisted| unlisted.edits) + more;

@@ -11,7 +11,7 @@ use crate::membership::{
     command,
     record::{
         Cause, History, Key, Lineage, Member, Meta, NetworkEdit, NetworkRecord, Prefer, Record,
-        ServiceDefinition, Stamp, is_too_large,
+        ServiceDefinition, ServiceRecord, Stamp, is_too_large,
     },
     resolve,
 };
@@ -21,7 +21,7 @@ pub(crate) const MAX_EDITS: usize = 256;
 /// Maximum number of earlier runs that a node announces. The lost updates of others are reported, even if they merge.
 const MAX_RUNS: usize = 16;
 /// Maximum number of settings whose last update a lineage lists.
-const MAX_SETTINGS: usize = 32;
+pub(crate) const MAX_SETTINGS: usize = 32;
 
 /// This node's updates, by the Lamport count at which each was last applied.
 pub(crate) type Edits = BTreeMap<u64, OwnEdit>;
@@ -143,6 +143,11 @@ impl Machine {
         };
         let lost: Vec<_> = edits.extract_if(.., is_lost).collect();
         self.edits = edits;
+        // A repeated update replaces this node's replica, which may be the last one with other lost updates.
+        if !lost.is_empty() {
+            self.report_lost_replicas::<NetworkRecord>();
+            self.report_lost_replicas::<ServiceRecord>();
+        }
         let last: BTreeMap<_, _> =
             lost.iter().map(|(_, own)| ((own.edit.key(), own.edit.settings()), own.count)).collect();
         for (_, own) in lost {
@@ -165,6 +170,14 @@ impl Machine {
         let restores_other = self.difference(&own.edit, &|name| rival(name).map(|_| Prefer::Other), &later);
         let winner = rivals.values().max().or(self.latest(&own.edit).map(|(stamp, _)| stamp)).cloned();
         let restores_all = self.difference(&own.edit, &later, &|_| Some(Prefer::Other));
+        // The lineage may have evicted a later update of the same setting.
+        let listed = self.settings(&own.edit);
+        if restores_all.is_some()
+            && listed.len() >= MAX_SETTINGS
+            && listed.values().all(|other| *other > stamp)
+        {
+            self.count_unlisted(1);
+        }
         let first = self.changes.len();
         let is_merged = self.apply(own, &later).is_ok();
         let runs = self.known.member(&self.name).map(|own| own.earlier_runs.clone()).unwrap_or_default();
@@ -185,15 +198,19 @@ impl Machine {
 
     /// The last updates of the settings that an edit changes.
     fn last_updates(&self, edit: &Edit) -> BTreeMap<String, Stamp> {
+        let (mut updates, own) = (self.settings(edit), edit.settings());
+        updates.retain(|name, _| own.iter().any(|own| overlap(own, name)));
+        updates
+    }
+
+    /// The last updates of all listed settings of an edit's object.
+    fn settings(&self, edit: &Edit) -> BTreeMap<String, Stamp> {
         let past = match edit {
             Edit::Service(..) => &self.known.index().services.past,
             Edit::Network(..) => &self.known.index().definitions.past,
         };
         let lineage = self.latest(edit).and_then(|(stamp, _)| past.lineage(&edit.key(), stamp));
-        let (mut updates, own) =
-            (lineage.map(|lineage| lineage.settings.clone()).unwrap_or_default(), edit.settings());
-        updates.retain(|name, _| own.iter().any(|own| overlap(own, name)));
-        updates
+        lineage.map(|lineage| lineage.settings.clone()).unwrap_or_default()
     }
 
     /// The command that leads from the `actual` result of an edit to the `wanted` one; `None` if they are the same.

@@ -33,6 +33,15 @@ impl History {
         format!("{node}@{run}")
     }
 
+    /// The listed run in which an edit was made.
+    pub(in crate::membership) fn run_of(&self, stamp: &Stamp) -> Option<u64> {
+        let runs =
+            self.edits.iter().filter(|(_, last)| **last >= stamp.count).filter_map(|(author, last)| {
+                Some((last, author.strip_prefix(&stamp.node)?.strip_prefix('@')?.parse().ok()?))
+            });
+        runs.min().map(|(_, run)| run)
+    }
+
     /// Merges the entries for the runs of each node.
     pub(in crate::membership) fn by_node(&self) -> Self {
         let mut merged = Self::since(self.since);

@@ -82,6 +82,23 @@ pub(super) fn disable_multicast(machine: &mut Machine) -> Result<(), MembershipE
     machine.update_network("blue", Definition { no_multicast: true, ..blue(machine) })
 }
 
+/// Limits the service to the port 1, which is published.
+pub(super) fn limit_ports(machine: &mut Machine) -> Result<(), MembershipError> {
+    let ports = Some(vec!["1".parse().expect("a port")]);
+    machine.update_service(&service(), &ServiceEdit { ports, ..ServiceEdit::default() })
+}
+
+/// Adds a port to the service, or removes it. Each port is a setting of its own.
+pub(super) fn set_port(machine: &mut Machine, port: usize, is_open: bool) -> Result<(), MembershipError> {
+    let ports = vec![port.to_string().parse().expect("a port")];
+    let (add_ports, remove_ports) = if is_open { (ports, Vec::new()) } else { (Vec::new(), ports) };
+    machine.update_service(&service(), &ServiceEdit { add_ports, remove_ports, ..ServiceEdit::default() })
+}
+
+pub(super) fn has_port(machine: &Machine, port: u16) -> bool {
+    machine.view().cluster.services[&service()].ports.iter().any(|open| open.port == port)
+}
+
 fn blue(machine: &Machine) -> Definition {
     resolve::latest_network(machine.known(), "blue")
         .and_then(|record| record.network.clone())
@@ -98,6 +115,17 @@ pub(super) fn churn(machine: &mut Machine, prefix: &str, count: usize) -> Result
         put_policy(machine, &name, "green", 1)?;
         machine.delete_policy(&name)
     })
+}
+
+/// Adds and deletes many services.
+pub(super) fn churn_services(machine: &mut Machine, count: usize) -> Result<(), MembershipError> {
+    (0..count).map(|number| ServiceId::new("green", &format!("s{number}")).expect("names")).try_for_each(
+        |id| {
+            machine
+                .create_service(&id, Service { vips: vec![[10, 2, 0, 253].into()], ..Service::default() })?;
+            machine.delete_service(&id)
+        },
+    )
 }
 
 /// Creates the networks, and gives every object the content 1.
