@@ -292,7 +292,7 @@ async fn receive(sockets: impl Iterator<Item = &UdpSocket> + Clone) -> ([u8; REP
 
 /// Binds the first free one of the source ports, or else an ephemeral port.
 fn bind_source<T, E>(bind: impl Fn(u16) -> Result<T, E>) -> Result<T, E> {
-    SOURCE_PORTS.into_iter().map(&bind).find(Result::is_ok).unwrap_or_else(|| bind(0))
+    SOURCE_PORTS.map(&bind).find(Result::is_ok).unwrap_or_else(|| bind(0))
 }
 
 /// Opens a socket that never fragments, so that a probe above the path MTU is lost.

@@ -1,4 +1,4 @@
-//! What our nftables tables cost a Kubernetes node: for a new connection beside one and beside many NodePorts, and for the
+//! What our nftables tables cost a Kubernetes node: for a new connection beside one and beside many node ports, and for the
 //! host's own round trip.
 //!
 //! One thread holds both sockets, and the agents are paused.

@@ -41,7 +41,7 @@ const CASES: [(&str, Edit); 18] = [
         service["spec"] = json!({ "type": "ExternalName", "externalName": "example.org", "ports": service["spec"]["ports"] });
     }),
     ("allocateLoadBalancerNodePorts: false", |[service, ..]| {
-        service["spec"]["ports"][0]["nodePort"] = 0.into()
+        service["spec"]["ports"][0]["nodePort"] = 0.into();
     }),
     ("loadBalancerClass, loadBalancerIP, appProtocol", |[service, ..]| {
         service["spec"]["loadBalancerClass"] = "example.org/other".into();
@@ -52,10 +52,10 @@ const CASES: [(&str, Edit); 18] = [
         service["spec"]["loadBalancerSourceRanges"] = json!([" 10.88.0.250/28 ", "fd77::/64"]);
     }),
     ("ingress.ipMode: Proxy", |[service, ..]| {
-        service["status"]["loadBalancer"]["ingress"][0]["ipMode"] = "Proxy".into()
+        service["status"]["loadBalancer"]["ingress"][0]["ipMode"] = "Proxy".into();
     }),
     ("ingress.hostname", |[service, ..]| {
-        service["status"]["loadBalancer"]["ingress"][0] = json!({ "hostname": "example.org" })
+        service["status"]["loadBalancer"]["ingress"][0] = json!({ "hostname": "example.org" });
     }),
     ("service-proxy-name", |[service, ..]| {
         service["metadata"]["labels"]["service.kubernetes.io/service-proxy-name"] = "other".into();
@@ -70,7 +70,7 @@ const CASES: [(&str, Edit); 18] = [
     }),
     ("addressType: FQDN", |[_, slice, _]| slice["addressType"] = "FQDN".into()),
     ("a slice port without a number", |[_, slice, _]| {
-        slice["ports"] = json!([{ "name": "tcp", "protocol": "TCP" }])
+        slice["ports"] = json!([{ "name": "tcp", "protocol": "TCP" }]);
     }),
     ("a slice port with another name", |[_, slice, _]| slice["ports"][0]["name"] = "other".into()),
     ("a named targetPort that differs between slices", |[_, first, second]| {
@@ -101,7 +101,9 @@ fn observe(site: &ComparedCluster) -> Result<BTreeSet<(&'static str, String, Str
         let mut objects =
             service.with_node_port(FIRST_NODE_PORT + index).with_load_balancer(balancer).objects();
         edit(&mut objects);
-        objects.into_iter().for_each(|object| site.cluster.api.apply(object));
+        for object in objects {
+            site.cluster.api.apply(object);
+        }
         probes.extend([
             (case, Place::Pod(0, 0), vips, Service::PORT),
             (case, Place::Outside, addresses::node(0), FIRST_NODE_PORT + index),
