@@ -8,8 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_lab::{Netns, figure, full, wait_for};
+use overlay_lab::{Netns, figure, full, map_parallel, wait_for};
 use overlay_tests::fleet::Fleet;
+use serde_json::Value;
 
 const HOSTS: u8 = 8;
 /// Endpoints added or deleted per second, summed over all hosts.
@@ -121,5 +122,47 @@ fn endpoint_churn_leaks_no_map_entries_or_memory() {
     figure("churn", "largest agent: before, after a round, after two", figures);
     for (host, (first, second)) in first.iter().zip(&second).enumerate() {
         assert!(second * 100 <= first * (100 + MAX_GROWTH), "{}: {first} to {second} KiB", fleet.name(host));
+    }
+}
+
+/// The first agent's memory, the size of its state files, and what its host sends per idle second.
+fn usage(fleet: &Fleet, idle_seconds: u64) -> [u64; 3] {
+    let host = &fleet.lab.hosts[0];
+    let sent = || {
+        let link: Value =
+            serde_json::from_str(&host.netns.ip("-json -stats link show eth0").expect("listed"))
+                .expect("JSON");
+        link[0]["stats64"]["tx"]["bytes"].as_u64().expect("a counter")
+    };
+    let before = sent();
+    thread::sleep(Duration::from_secs(idle_seconds));
+    let files = fs::read_dir(host.state_dir()).expect("a directory").flatten();
+    let stored = files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
+    [resident(fleet)[0] * 1024, stored, (sent() - before) / idle_seconds]
+}
+
+#[test]
+fn container_cycles_level_off() {
+    // Only the memory levels off before the history of events is full.
+    let (cycles, idle_seconds, levelled) = if full() { (1000, 10, 3) } else { (4, 1, 1) };
+    let fleet = Fleet::new("cycles", 2);
+    let containers = [0, 1].map(|host| Netns::recreate(&format!("ovt-cycles-n{host}")).expect("a namespace"));
+    let samples = [1, 2, 3, 4, 5].map(|round| {
+        map_parallel(&[0, 1], 2, |&host| {
+            for _ in 0..cycles / 2 {
+                fleet.delete(host, &fleet.add(host, &containers[host], "eth0", &[]).id);
+            }
+        });
+        fleet.wait_agreed(&[0, 1], 0, TIMEOUT);
+        let sample = usage(&fleet, idle_seconds);
+        figure(
+            "cycles",
+            &format!("bytes of memory, files and traffic after {}", round * cycles),
+            format!("{sample:?}"),
+        );
+        sample
+    });
+    for (earlier, last) in samples[2].into_iter().zip(samples[4]).take(levelled) {
+        assert!(last <= earlier * (100 + MAX_GROWTH) / 100, "{samples:?}");
     }
 }
