@@ -125,8 +125,14 @@ fn endpoint_churn_leaks_no_map_entries_or_memory() {
     }
 }
 
-/// The first agent's memory, the size of its state files, and what its host sends per idle second.
-fn usage(fleet: &Fleet, idle_seconds: u64) -> [u64; 3] {
+/// The size of a host's state files.
+fn stored_bytes(fleet: &Fleet, host: usize) -> u64 {
+    let files = fs::read_dir(fleet.lab.hosts[host].state_dir()).expect("a directory").flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// What the first host sends per idle second.
+fn idle_bytes(fleet: &Fleet, idle_seconds: u64) -> u64 {
     let host = &fleet.lab.hosts[0];
     let sent = || {
         let link: Value =
@@ -136,9 +142,7 @@ fn usage(fleet: &Fleet, idle_seconds: u64) -> [u64; 3] {
     };
     let before = sent();
     thread::sleep(Duration::from_secs(idle_seconds));
-    let files = fs::read_dir(host.state_dir()).expect("a directory").flatten();
-    let stored = files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
-    [resident(fleet)[0] * 1024, stored, (sent() - before) / idle_seconds]
+    (sent() - before) / idle_seconds
 }
 
 #[test]
@@ -148,13 +152,15 @@ fn container_cycles_level_off() {
     let fleet = Fleet::new("cycles", 2);
     let containers = [0, 1].map(|host| Netns::recreate(&format!("ovt-cycles-n{host}")).expect("a namespace"));
     let samples = [1, 2, 3, 4, 5].map(|round| {
-        map_parallel(&[0, 1], 2, |&host| {
-            for _ in 0..cycles / 2 {
+        // A journal grows until it is compacted, so its peak counts.
+        let stored = map_parallel(&[0, 1], 2, |&host| {
+            (0..cycles / 2).fold(0, |peak, _| {
                 fleet.delete(host, &fleet.add(host, &containers[host], "eth0", &[]).id);
-            }
+                stored_bytes(&fleet, host).max(peak)
+            })
         });
         fleet.wait_agreed(&[0, 1], 0, TIMEOUT);
-        let sample = usage(&fleet, idle_seconds);
+        let sample = [resident(&fleet)[0] * 1024, stored[0], idle_bytes(&fleet, idle_seconds)];
         figure(
             "cycles",
             &format!("bytes of memory, files and traffic after {}", round * cycles),
@@ -162,7 +168,8 @@ fn container_cycles_level_off() {
         );
         sample
     });
-    for (earlier, last) in samples[2].into_iter().zip(samples[4]).take(levelled) {
+    for (kind, last) in samples[4].into_iter().enumerate().take(levelled) {
+        let earlier = samples[..3].iter().map(|sample| sample[kind]).fold(0, u64::max);
         assert!(last <= earlier * (100 + MAX_GROWTH) / 100, "{samples:?}");
     }
 }
