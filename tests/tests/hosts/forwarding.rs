@@ -124,12 +124,13 @@ fn the_host_forwards_for_the_network_and_for_nothing_else() -> Result<()> {
     serve_source(&router.container, (IpAddr::from([0; 4]), 80));
     router.overlay("service add www --network blue --endpoint web")?;
     serve_source(&router.host().netns, ([127, 0, 0, 1].into(), 8001));
-    let refusal = router.overlay("publish add 8001:80 www").expect_err("a listener would lose its clients");
-    assert!(refusal.to_string().contains("is taken by"), "{refusal}");
+    router.overlay("publish add 8001:80 www")?;
     router.overlay("publish add 8000:80 www")?;
     let limit = Duration::from_secs(5);
     assert_eq!(fetch(&router.outside, (addresses(1)[0], 8000), limit)?, addresses(OUTSIDE)[0].to_string());
-    fetch(&router.host().netns, ([127, 0, 0, 1].into(), 8000), limit)?;
+    let source_at = |port| fetch(&router.host().netns, ([127, 0, 0, 1].into(), port), limit);
+    assert_ne!(source_at(8000)?, "127.0.0.1");
+    assert_eq!(source_at(8001)?, "127.0.0.1", "the listener keeps its clients");
     assert_no_repairs(router.host());
 
     router.lab.hosts[0].restart_agent()?;
