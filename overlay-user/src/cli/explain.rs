@@ -17,7 +17,7 @@ mod traces;
 mod underlay;
 
 use anyhow::Result;
-use overlay_api::types::{Flow, NodeInfo, Problem, TraceReport};
+use overlay_api::types::{Flow, Problem, TraceReport};
 use serde::{Serialize, Serializer};
 
 pub(super) use self::probe::send_probe;
@@ -84,7 +84,7 @@ async fn follow(agents: &mut Agents, directory: &Directory, path: &Path) -> Resu
     let from = format!("{} on {}", container::name(&path.from), path.from.node);
     let at =
         if path.to == path.address.to_string() { String::new() } else { format!(" at {}", path.address) };
-    let (to, routing) = (format!("{}{at}, {}", path.to, path.probe), routing(agents, path).await?);
+    let (to, routing) = (format!("{}{at}, {}", path.to, path.probe), routing(directory, path));
     if let Some(cause) = cause::without_probe(path) {
         return Ok(Explanation { routing, ..Explanation::new(from, to, cause) });
     }
@@ -97,13 +97,10 @@ async fn follow(agents: &mut Agents, directory: &Directory, path: &Path) -> Resu
     Ok(Explanation { flows: evidence.flows, kernel: evidence.kernel, routing, ..found })
 }
 
-async fn routing(agents: &Agents, path: &Path) -> Result<Vec<String>> {
-    if path.network.routing.is_vxlan() {
-        return Ok(Vec::new());
-    }
-    let mut nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
-    nodes.retain(|node| node.routing.is_some() && path.servers.iter().any(|server| server.node == node.name));
-    Ok(nodes.iter().map(|node| format!("to {}: {}", node.name, node_routing(node))).collect())
+fn routing(directory: &Directory, path: &Path) -> Vec<String> {
+    let nodes = directory.nodes.iter().filter(|node| path.has_server_on(&node.name));
+    let routed = nodes.filter(|node| node.routing.is_some() && !path.network.routing.is_vxlan());
+    routed.map(|node| format!("to {}: {}", node.name, node_routing(node))).collect()
 }
 
 pub(super) fn to_text(explanation: &Explanation) -> String {

@@ -73,11 +73,8 @@ pub(super) fn label(network: &NetworkInfo) -> &str {
 /// The cause if the destination is unknown while these nodes are dead.
 pub(super) fn of_dead_nodes<'n>(to: &str, nodes: impl IntoIterator<Item = &'n String>) -> Problem {
     let message = format!("{to} is on no live node, and may be on a dead one: {}", list(nodes));
-    Problem::new(
-        "node_dead",
-        message,
-        "check that its host is up and its agent is running, then the routes and firewalls between the two hosts",
-    )
+    let remedy = "check that its host is up and its agent is running, then the routes and firewalls between the two hosts";
+    Problem::new("node_dead", message, remedy)
 }
 
 /// The causes that make a probe pointless or misleading.
@@ -86,11 +83,8 @@ pub(super) fn without_probe(path: &Path) -> Option<Problem> {
     if let Some(other) = path.unrouted.as_ref().map(label) {
         let message =
             format!("{from} is in network {own} and {to} in {other}, and there is no route between them");
-        return Some(Problem::new(
-            "no_common_network",
-            message,
-            format!("attach both to one network, or run `overlay route add {own} {other}`"),
-        ));
+        let remedy = format!("attach both to one network, or run `overlay route add {own} {other}`");
+        return Some(Problem::new("no_common_network", message, remedy));
     }
     let ends = [&path.from].into_iter().chain(path.servers.first().filter(|_| path.service.is_none()));
     ends.into_iter().find_map(|end| match end.state {
@@ -178,11 +172,8 @@ fn without_trace(path: &Path, evidence: &Evidence) -> Problem {
         }
         Some(Response::Reply) => evidence.problem(&[ProblemCode::ChecksumOffload]).unwrap_or_else(|| {
             let message = format!("the reply of {to} was delivered to {from}, which dropped it");
-            Problem::new(
-                "source_firewall",
-                message,
-                format!("let the firewall inside {from} accept replies, and check its rp_filter"),
-            )
+            let remedy = format!("let the firewall inside {from} accept replies, and check its rp_filter");
+            Problem::new("source_firewall", message, remedy)
         }),
         None => without_response(path, evidence, to),
     }
@@ -213,11 +204,8 @@ fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Problem {
                 "the probe did not leave {from} through its interface in network {}",
                 label(&path.network)
             );
-            Problem::new(
-                "source_firewall",
-                message,
-                format!("check the firewall and the routes inside {from}"),
-            )
+            let remedy = format!("check the firewall and the routes inside {from}");
+            Problem::new("source_firewall", message, remedy)
         }
         Outcome::Refused => no_listener(path, evidence, to),
         _ if evidence.is_delivered(path) => delivered(path, evidence, to),
@@ -228,17 +216,12 @@ fn without_response(path: &Path, evidence: &Evidence, to: &str) -> Problem {
 }
 
 fn wrong_next_hop(path: &Path, receiver: &str, to: &str) -> Problem {
-    let from = name(&path.from);
+    let (from, address) = (name(&path.from), path.address);
     let (receiver, remedy) = if receiver == from {
-        (
-            "its own MAC address",
-            set_link(&path.from, "arp on").unwrap_or_else(|| format!("turn ARP on in {from}")),
-        )
+        let command = set_link(&path.from, "arp on");
+        ("its own MAC address", command.unwrap_or_else(|| format!("turn ARP on in {from}")))
     } else {
-        (
-            receiver,
-            format!("remove the route or the neighbour entry in {from} that sends {} there", path.address),
-        )
+        (receiver, format!("remove the route or the neighbour entry in {from} that sends {address} there"))
     };
     Problem::new("wrong_next_hop", format!("{from} sent the probe to {receiver} instead of {to}"), remedy)
 }
@@ -251,11 +234,8 @@ fn rejected(path: &Path, evidence: &Evidence, sender: IpAddr, to: &str) -> Probl
     }
     evidence.problem(&OF_EGRESS).unwrap_or_else(|| {
         let message = format!("the host or router {sender} replied that {to} is unreachable");
-        Problem::new(
-            "rejected",
-            message,
-            format!("let its firewall forward {probe}, and check that it reaches {to} itself"),
-        )
+        let remedy = format!("let its firewall forward {probe}, and check that it reaches {to} itself");
+        Problem::new("rejected", message, remedy)
     })
 }
 
@@ -263,11 +243,9 @@ fn no_listener(path: &Path, evidence: &Evidence, to: &str) -> Problem {
     let probe = evidence.translated(path.probe);
     if path.address.is_loopback() {
         let message = format!("nobody listens on {probe} in {}", name(&path.from));
-        return Problem::new(
-            "no_listener",
-            message,
-            format!("{} is the container itself; connect to the server's name or address", path.address),
-        );
+        let remedy =
+            format!("{} is the container itself; connect to the server's name or address", path.address);
+        return Problem::new("no_listener", message, remedy);
     }
     if path.is_external() {
         let message =

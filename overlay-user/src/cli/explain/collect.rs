@@ -143,7 +143,7 @@ async fn may_ping(agents: &Agents, path: &Path) -> Result<bool> {
 /// The problems of a node that may concern this path. `mtu` is the client's.
 async fn problems(agents: &Agents, path: &Path, node: &str, mtu: u32) -> Result<Vec<Problem>> {
     let mut peers: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
-    peers.retain(|peer| peer.name != node && path.servers.iter().any(|server| server.node == peer.name));
+    peers.retain(|peer| peer.name != node && path.has_server_on(&peer.name));
     let mut problems = agents.problems(node).await?;
     problems.retain_mut(|Problem { code, fix, .. }| {
         // The node's own remedy would open the firewall for all traffic.
@@ -185,9 +185,7 @@ async fn labels(agents: &Agents, directory: &Directory, evidence: &Evidence) -> 
 /// Repeats the probe until each backend has replied, because a single faulty one fails only some connections.
 async fn probe_servers(agents: &Agents, path: &Path, client: Prober<'_>) -> Result<Evidence> {
     let mut nodes = Nodes::new(agents, true, None).await?;
-    nodes.keep(|node| {
-        path.node.is_some() || node == path.from.node || path.servers.iter().any(|server| server.node == node)
-    });
+    nodes.keep(|node| path.node.is_some() || node == path.from.node || path.has_server_on(node));
     if !path.is_balanced() {
         return probe(agents, path, client, &mut nodes).await;
     }

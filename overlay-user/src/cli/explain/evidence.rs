@@ -5,8 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use overlay_api::types::{EndpointInfo, Flow, FlowVerdict, Problem, TraceReport};
 use overlay_common::{DropReason, MacAddr};
 use overlay_host::traffic::{BlackHole, FullSize, Losses, Outcome, Probe};
-use overlay_model::names::Named as _;
-use overlay_model::{cluster::policy::PolicyText, problem::Setup};
+use overlay_model::{cluster::policy::PolicyText, names::Named as _, problem::Setup};
 
 use super::{path::Path, probe::Observation};
 

@@ -7,8 +7,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_api::types::{
-    EndpointInfo, Flow, FlowVerdict, NodeInfo, NodeState, Problem, Retransmitted, Status, TraceReport,
-    TraceStart, TracedPacket,
+    EndpointInfo, Flow, FlowVerdict, NodeState, Problem, Retransmitted, Status, TraceReport, TraceStart,
+    TracedPacket,
 };
 use overlay_host::firewall::OWN_DEVICES;
 use overlay_model::problem::ProblemCode;
@@ -35,7 +35,7 @@ pub(super) async fn run(
     client: IpAddr,
     args: &Explain,
 ) -> Result<Explanation> {
-    let (node, probe) = (entry_node(agents, directory, &args.to).await?, args.port);
+    let (node, probe) = (entry_node(agents, directory, &args.to)?, args.port);
     let service = directory.published_at(probe);
     let backends = directory.backends(service);
     let servers: Vec<&EndpointInfo> =
@@ -107,24 +107,15 @@ pub(super) async fn run(
 }
 
 /// The node at which the client's packets arrive.
-async fn entry_node(agents: &Agents, directory: &Directory, to: &str) -> Result<String> {
-    let nodes: Vec<NodeInfo> = agents.home.get("/v1/nodes").await?;
-    let address = to.parse().ok().and_then(|ip| directory.node_at(ip));
-    if let Some(node) = nodes.iter().find(|node| node.name == address.unwrap_or(to)) {
-        return Ok(node.name.clone());
+fn entry_node(agents: &Agents, directory: &Directory, to: &str) -> Result<String> {
+    let (name, shown) = (to.parse().ok().and_then(|ip| directory.node_at(ip)).unwrap_or(to), quoted(to));
+    if directory.nodes.iter().any(|node| node.name == name) {
+        return Ok(name.to_owned());
     }
-    ensure!(
-        agents.kubernetes.is_none(),
-        "{} is no node; give the one that the client connects to",
-        quoted(to)
-    );
-    ensure!(
-        !directory.lacks(to),
-        "no node, container or service is named {}; give a node's address",
-        quoted(to)
-    );
-    let own = nodes.into_iter().find(|node| node.state == NodeState::This);
-    Ok(own.context("this node is not in the cluster; see `overlay status`")?.name)
+    ensure!(agents.kubernetes.is_none(), "{shown} is no node; give the one that the client connects to");
+    ensure!(!directory.lacks(to), "no node, container or service is named {shown}; give a node's address");
+    let own = directory.nodes_in(NodeState::This).pop();
+    own.cloned().context("this node is not in the cluster; see `overlay status`")
 }
 
 fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &[Flow]) -> Problem {
@@ -178,11 +169,8 @@ fn find(client: IpAddr, (node, to): (&str, &str), report: &TraceReport, flows: &
 
 /// Adds what only Kubernetes explains. Its agents cannot trace inside a pod.
 fn at_node_port(cause: Problem, client: IpAddr, report: &TraceReport) -> Problem {
-    let is_forwarded = report
-        .packets
-        .iter()
-        .filter_map(|packet| packet.output.as_ref())
-        .any(|device| device.starts_with(OWN_DEVICES));
+    let mut outputs = report.packets.iter().filter_map(|packet| packet.output.as_ref());
+    let is_forwarded = outputs.any(|device| device.starts_with(OWN_DEVICES));
     if client.is_loopback() && !is_forwarded {
         let message = format!("{}; NodePorts are closed at loopback addresses", cause.message);
         return Problem::new(&cause.code, message, "connect to another address of the node");
@@ -202,11 +190,8 @@ fn unacknowledged(segments: Retransmitted, reply: &TracedPacket, report: &TraceR
     let client = reply.client.ip();
     if segments == Retransmitted::Handshake {
         let message = format!("{}, and {client} does not acknowledge it", kernel::describe(reply));
-        return Problem::new(
-            "reply_lost",
-            message,
-            format!("check the routers and firewalls on the path back to {client}"),
-        );
+        let remedy = format!("check the routers and firewalls on the path back to {client}");
+        return Problem::new("reply_lost", message, remedy);
     }
     let message = format!("the handshake with {client} completes, but the server's data is not acknowledged");
     let suspects: Vec<_> = report.packets.iter().flat_map(|packet| &packet.suspects).collect();

@@ -34,11 +34,8 @@ pub(super) fn examine(path: &Path, interface: &Interface, evidence: &mut Evidenc
 
 /// Sends the probe from the host too, if it has left the host for an external destination.
 fn compare_with_host(path: &Path, evidence: &mut Evidence) {
-    let mut of_host = evidence
-        .kernel
-        .packets
-        .iter()
-        .filter(|packet| packet.is_host && !packet.is_reply && path.is_external());
+    let packets = evidence.kernel.packets.iter();
+    let mut of_host = packets.filter(|packet| packet.is_host && !packet.is_reply && path.is_external());
     let Some(device) = of_host.find_map(|packet| packet.output.clone()) else { return };
     if let IpAddr::V4(to) = path.address {
         evidence.arp_replies = claimants(&device, to).unwrap_or_default();

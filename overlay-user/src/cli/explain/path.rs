@@ -22,12 +22,7 @@ pub(super) struct Directory {
     pub(super) services: Vec<ServiceInfo>,
     pub(super) networks: Vec<NetworkInfo>,
     pub(super) routes: Vec<RouteInfo>,
-    /// The names of the nodes whose endpoints are withdrawn.
-    pub(super) dead_nodes: Vec<String>,
-    /// Those whose agents do not reply, so that their new endpoints are unknown.
-    pub(super) silent_agents: Vec<String>,
-    /// The nodes' addresses on the underlay, with their names.
-    pub(super) node_ips: Vec<(IpAddr, String)>,
+    pub(super) nodes: Vec<NodeInfo>,
     pub(super) published: Vec<PublishedInfo>,
 }
 
@@ -53,24 +48,11 @@ pub(super) struct Path {
 
 impl Directory {
     pub(super) async fn fetch(agents: &Agents) -> Result<Self> {
-        // A node may die meanwhile. If its endpoints are missing, the later list of nodes says why.
-        let (client, endpoints) = (&agents.home, agents.endpoints().await?);
-        let nodes: Vec<NodeInfo> = client.get("/v1/nodes").await?;
-        let ips = |node: &NodeInfo| {
-            let vteps = node.vteps.iter().filter_map(|vtep| vtep.parse().ok());
-            let gossip = node.gossip.as_ref().and_then(|address| address.parse::<SocketAddr>().ok());
-            vteps
-                .chain(gossip.map(|address| address.ip()))
-                .map(|ip| (ip, node.name.clone()))
-                .collect::<Vec<_>>()
-        };
-        let named =
-            |state| nodes.iter().filter(|node| node.state == state).map(|node| node.name.clone()).collect();
+        let client = &agents.home;
         Ok(Self {
-            node_ips: nodes.iter().flat_map(ips).collect(),
-            dead_nodes: named(NodeState::Dead),
-            silent_agents: named(NodeState::AgentDown),
-            endpoints,
+            // A node may die meanwhile. If its endpoints are missing, the later list of nodes says why.
+            endpoints: agents.endpoints().await?,
+            nodes: client.get("/v1/nodes").await?,
             services: agents.services().await?,
             networks: client.get("/v1/networks").await?,
             published: client.get("/v1/published").await?,
@@ -149,16 +131,10 @@ impl Directory {
             literal.is_none() || self.distance(&client.network, network) < 2
         });
         let Some((client, (network, address, service, endpoint))) = closest else {
-            let names = self
-                .endpoints
-                .iter()
-                .flat_map(container::names)
-                .chain(self.services.iter().map(|service| service.name.as_str()));
-            return self.to_address(
-                &clients,
-                literal.ok_or_else(|| container::unknown("container or service", to, names))?,
-                probe,
-            );
+            let services = self.services.iter().map(|service| service.name.as_str());
+            let names = self.endpoints.iter().flat_map(container::names).chain(services);
+            let address = literal.ok_or_else(|| container::unknown("container or service", to, names))?;
+            return self.to_address(&clients, address, probe);
         };
         Ok(Path {
             from: client.clone(),
@@ -213,7 +189,15 @@ impl Directory {
     }
 
     pub(super) fn node_at(&self, address: IpAddr) -> Option<&str> {
-        self.node_ips.iter().find(|(ip, _)| *ip == address).map(|(_, name)| name.as_str())
+        let has_it = |node: &&NodeInfo| {
+            let gossip = node.gossip.as_ref().and_then(|at| at.parse::<SocketAddr>().ok());
+            node.vteps.iter().any(|ip| ip.parse() == Ok(address)) || gossip.map(|at| at.ip()) == Some(address)
+        };
+        self.nodes.iter().find(has_it).map(|node| node.name.as_str())
+    }
+
+    pub(super) fn nodes_in(&self, state: NodeState) -> Vec<&String> {
+        self.nodes.iter().filter(|node| node.state == state).map(|node| &node.name).collect()
     }
 
     /// The service that every node publishes at the probe's port.
@@ -226,11 +210,8 @@ impl Directory {
     }
 
     pub(super) fn backends(&self, service: Option<&ServiceInfo>) -> Vec<EndpointInfo> {
-        let ids: Vec<_> = service
-            .iter()
-            .flat_map(|service| &service.backends)
-            .flat_map(|backend| &backend.endpoint)
-            .collect();
+        let backends = service.iter().flat_map(|service| &service.backends);
+        let ids: Vec<_> = backends.flat_map(|backend| &backend.endpoint).collect();
         self.endpoints.iter().filter(|endpoint| ids.contains(&&endpoint.id)).cloned().collect()
     }
 }
@@ -244,6 +225,10 @@ impl Path {
     /// Whether each probe may get another backend.
     pub(super) fn is_balanced(&self) -> bool {
         self.servers.len() > 1 && self.probe != Probe::Echo
+    }
+
+    pub(super) fn has_server_on(&self, node: &str) -> bool {
+        self.servers.iter().any(|server| server.node == node)
     }
 
     /// Whether the destination is outside the cluster.

@@ -50,14 +50,10 @@ impl Processes {
                 users.filter(|user| ![0, status.uid()].contains(&user.uid()) && user.gid() != status.gid());
             let denied_uid =
                 others.next().filter(|_| status.mode() & OTHERS_READ == 0).map(|user| user.uid());
-            Some(EtcFile { text: read_start(&path)?, denied_uid })
+            let mut bytes = Vec::new();
+            File::open(path).ok()?.take(MAX_FILE_BYTES).read_to_end(&mut bytes).ok()?;
+            Some(EtcFile { text: String::from_utf8_lossy(&bytes).into_owned(), denied_uid })
         };
         named.into_iter().chain(inside).chain(of_host).find_map(read).unwrap_or_default()
     }
-}
-
-fn read_start(path: &Path) -> Option<String> {
-    let mut bytes = Vec::new();
-    File::open(path).ok()?.take(MAX_FILE_BYTES).read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
 }

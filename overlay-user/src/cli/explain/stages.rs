@@ -1,7 +1,7 @@
 //! The stages of a real client: it resolves a name, connects, and sends full-size packets.
 
 use anyhow::Result;
-use overlay_api::types::Problem;
+use overlay_api::types::{NodeState, Problem};
 use overlay_host::traffic::Probe;
 use serde::Serialize;
 
@@ -175,23 +175,23 @@ impl Client<'_> {
 
     /// The destination is a domain, or may be on a node whose endpoints are unknown.
     async fn follow_unknown(&mut self, to: &str) -> Result<Explanation> {
-        let Directory { endpoints, dead_nodes, silent_agents, .. } = self.directory;
+        let [dead, silent] = [NodeState::Dead, NodeState::AgentDown].map(|it| self.directory.nodes_in(it));
         if dns::is_domain(to) {
-            let client = container::local(endpoints, self.from)?[0];
+            let client = container::local(&self.directory.endpoints, self.from)?[0];
             match dns::resolve(self.agents, client, to, true, |_| true).await? {
                 Ok(name) => return self.follow_name(&name.address.to_string(), name).await,
-                Err(Unresolved { silent: None, .. }) if !dead_nodes.is_empty() => {}
+                Err(Unresolved { silent: None, .. }) if !dead.is_empty() => {}
                 Err(failure) => return self.follow_resolver(failure).await,
             }
         }
-        let Some(node) = dead_nodes.iter().chain(silent_agents).next() else {
+        let Some(node) = dead.first().or(silent.first()).copied() else {
             return self.follow_all(to).await;
         };
-        let mut cause = if dead_nodes.is_empty() {
+        let mut cause = if dead.is_empty() {
             let message = format!("{to} is unknown, and may be on node {node}, whose agent does not reply");
             Problem::new("node_not_asked", message, "start the agent there, or check the name")
         } else {
-            cause::of_dead_nodes(to, dead_nodes)
+            cause::of_dead_nodes(to, dead)
         };
         if let Some(fault) = underlay::find(self.agents, &cause, Some(node)).await? {
             cause = Problem { message: format!("{}; {}", cause.message, fault.message), ..fault };

@@ -33,9 +33,7 @@ fn path(to: &str) -> anyhow::Result<Path> {
         networks: from_value(json!(["blue", "red", "green"].map(network)))?,
         services: Vec::new(),
         routes: Vec::new(),
-        silent_agents: Vec::new(),
-        dead_nodes: Vec::new(),
-        node_ips: Vec::new(),
+        nodes: Vec::new(),
         published: Vec::new(),
     };
     directory.path("web", to, Probe::Tcp(80))

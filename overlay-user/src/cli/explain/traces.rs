@@ -1,9 +1,6 @@
 //! Has the nodes on a path trace a probe in their kernels.
 
-use std::{
-    collections::BTreeMap,
-    hash::{BuildHasher as _, RandomState},
-};
+use std::hash::{BuildHasher as _, RandomState};
 
 use futures_util::future::join_all;
 use overlay_api::{
@@ -33,7 +30,6 @@ impl<'a> Traces<'a> {
         nodes: &[&str],
         servers: &[&EndpointInfo],
     ) -> Self {
-        let mut endpoints: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         let mut order: Vec<&str> = Vec::new();
         for node in nodes.iter().copied().chain(servers.iter().map(|server| server.node.as_str())) {
             if !order.contains(&node) && order.len() < MAX_NODES {
@@ -41,12 +37,11 @@ impl<'a> Traces<'a> {
             }
         }
         // A node's pod may not enter other namespaces.
-        for server in servers.iter().filter(|_| agents.kubernetes.is_none()).take(TraceStart::MAX_ENDPOINTS) {
-            endpoints.entry(&server.node).or_default().push(server.id.clone());
-        }
+        let entered = if agents.kubernetes.is_some() { 0 } else { TraceStart::MAX_ENDPOINTS };
         let id = RandomState::new().hash_one(()) as u32;
         let start_on = async |node: &&str| {
-            let endpoints = endpoints.get(node).cloned().unwrap_or_default();
+            let own = servers.iter().take(entered).filter(|server| server.node == *node);
+            let endpoints = own.map(|server| server.id.clone()).collect();
             let start = TraceStart { node: Some((*node).to_owned()), id, endpoints, ..start.clone() };
             let mut waits = 0..2;
             loop {

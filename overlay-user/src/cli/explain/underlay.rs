@@ -75,26 +75,21 @@ pub(super) async fn find(agents: &Agents, cause: &Problem, node: Option<&str>) -
 impl Peer {
     /// A fault and its remedy.
     fn examine(&self) -> io::Result<Option<(String, String)>> {
-        let Self { name, address, .. } = self;
+        let (Self { name, address, own, .. }, at) = (self, self.place.at());
         let [source, destination] =
             [self.own, *address].map(|ip| SocketAddr::new(ip, self.gossip.unwrap_or_default()));
         let lookup = Lookup { protocol: protocol::UDP, source, destination, input: None, mark: 0 };
         let to_itself = Lookup { source: unspecified(source), destination: source, ..lookup };
         if is_assigned(self.own)? && to_itself.run().is_ok_and(|route| route.device.is_some()) {
-            let (at, ip) = (self.place.at(), if self.own.is_ipv4() { "ip" } else { "ip -6" });
-            let fault = format!(
-                "{at}, its own address {} is not routed as local, so the host receives nothing",
-                self.own
-            );
+            let ip = if own.is_ipv4() { "ip" } else { "ip -6" };
+            let command = format!("{ip} rule add priority 0 lookup local");
             return Ok(Some((
-                fault,
-                format!(
-                    "restore the rule for the table local; {at}, run: {ip} rule add priority 0 lookup local"
-                ),
+                format!("{at}, its own address {own} is not routed as local, so the host receives nothing"),
+                format!("restore the rule for the table local; {at}, run: {command}"),
             )));
         }
         let Ok(route) = lookup.run() else {
-            let fault = format!("{}, there is no route to {address} ({name})", self.place.at());
+            let fault = format!("{at}, there is no route to {address} ({name})");
             return Ok(Some((fault, format!("add one; see `ip route get {address}`"))));
         };
         if let Some(fault) = self.link_fault(route)? {
@@ -172,21 +167,18 @@ impl Peer {
         if packets.iter().any(|packet| !packet.is_reply) {
             return Ok(None);
         }
-        let there = format!("run `overlay status` and `overlay explain` on {name}");
-        Ok(Some(if Probe::Echo.send(*address)?.0 == Outcome::Replied {
+        let who = format!("{address} ({name})");
+        let (fault, remedy) = if Probe::Echo.send(*address)?.0 == Outcome::Replied {
             (
-                format!("{address} ({name}) replies to ping, but no gossip arrives from it"),
-                format!(
-                    "start its agent, or open UDP and TCP port {port} there and between the hosts; {there}"
-                ),
+                format!("{who} replies to ping, but no gossip arrives from it"),
+                format!("start its agent, or open UDP and TCP port {port} there and between the hosts"),
             )
         } else {
             (
-                format!(
-                    "no gossip and no reply to ping arrive from {address} ({name}), and this host does not drop them"
-                ),
-                format!("check that host's firewall, and its route back to {}; {there}", self.own),
+                format!("no gossip and no reply to ping arrive from {who}, and this host does not drop them"),
+                format!("check that host's firewall, and its route back to {}", self.own),
             )
-        }))
+        };
+        Ok(Some((fault, format!("{remedy}; run `overlay status` and `overlay explain` on {name}"))))
     }
 }
