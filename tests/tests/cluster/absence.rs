@@ -49,8 +49,8 @@ fn a_node_that_joins_later_has_the_endpoints_of_a_stopped_agent() -> Result<()> 
 }
 
 #[test]
-fn only_its_own_programs_revive_a_dead_node() -> Result<()> {
-    let mut fleet = site("reused");
+fn a_host_is_dead_soon_after_a_clean_shutdown() -> Result<()> {
+    let mut fleet = site("shutdown");
     fleet.lab.hosts[1].stop_agent()?;
     fleet.wait_for_states(0, &[1], NodeState::Upgrading, TIMEOUT);
     let began = Instant::now();
@@ -59,10 +59,18 @@ fn only_its_own_programs_revive_a_dead_node() -> Result<()> {
     figure("absence", "from a clean shutdown until the node is dead", millis(began.elapsed()));
     set_link(&fleet, 1, "up");
     wait_reaches(&fleet, "web", "db");
+    Ok(())
+}
 
+#[test]
+fn only_its_own_programs_revive_a_dead_node() -> Result<()> {
+    let mut fleet = site("reused");
+    fleet.lab.hosts[1].kill_agent()?;
+    set_link(&fleet, 1, "down");
+    fleet.wait_for_states(0, &[1], NodeState::Dead, TIMEOUT);
     // The address now belongs to a host without programs, and then to another node.
     fleet.lab.hosts[1].cli("uninstall")?;
-    fleet.wait_for_states(0, &[1], NodeState::Dead, TIMEOUT);
+    set_link(&fleet, 1, "up");
     let config = fleet.lab.hosts[1].config();
     fs::write(&config, fs::read_to_string(&config)?.replace("\"h2\"", "\"successor\""))?;
     fleet.lab.hosts[1].start_agent()?;
@@ -90,8 +98,6 @@ fn a_new_token_brings_back_a_node_that_has_missed_a_key_rotation() -> Result<()>
     for (verb, id) in [("use", &ids[1]), ("remove", &ids[0])] {
         host.cli(&format!("cluster key {verb} {}", id.as_str().expect("an ID")))?;
     }
-    fs::write(&file, old)?;
-    assert_refused(host, &join, "outdated");
     fs::write(&file, host.cli("cluster token")?)?;
     fleet.lab.hosts[1].start_agent()?;
     wait_for("the key is reported", TIMEOUT, || {
@@ -102,6 +108,8 @@ fn a_new_token_brings_back_a_node_that_has_missed_a_key_rotation() -> Result<()>
     // Its command line still has the old token.
     fleet.lab.hosts[1].restart_agent()?;
     assert_eq!(ok(&fleet.lab.hosts[1], "cluster key list")[0]["id"], ids[1]);
+    fs::write(&file, old)?;
+    assert_refused(&fleet.lab.hosts[0], &join, "outdated");
     Ok(())
 }
 

@@ -35,9 +35,8 @@ fn the_later_edit_wins_and_the_printed_command_restores_the_other() -> Result<()
     wait_for("both have the policy", TIMEOUT, || later.cli("policy show db").is_ok());
 
     set_link(&fleet, 1, "down");
-    for rules in ["none", "any", "endpoint:web,10.9.0.0/16"] {
-        assert!(warnings(earlier, &format!("{POLICY} {rules}"))?.contains("not confirmed by node \"h2\""));
-    }
+    let unconfirmed = ["none", "any", "endpoint:web,10.9.0.0/16"]
+        .map(|rules| warnings(earlier, &format!("{POLICY} {rules}")));
     for (host, number) in [(earlier, 1), (later, 2)] {
         ok(host, &format!("publish add 8080:8{number} api"));
         ok(host, &format!("service update api --label v{number}"));
@@ -59,6 +58,9 @@ fn the_later_edit_wins_and_the_printed_command_restores_the_other() -> Result<()
 
     set_link(&fleet, 1, "up");
     wait_for("the later edits win", TIMEOUT, || settings(earlier) == won && settings(later) == won);
+    for warning in unconfirmed {
+        assert!(warning?.contains("not confirmed by node \"h2\""));
+    }
     wait_for("both report the others", TIMEOUT, || fleet.all().all(|host| remedies(&fleet, host).len() == 4));
     assert!(!container(&fleet.lab, "web").netns.ping(v4(2).into()));
     for command in remedies(&fleet, 1) {

@@ -9,6 +9,7 @@ mod churn;
 mod conflicts;
 mod death;
 mod defaults;
+mod deletions;
 mod dns;
 mod faults;
 mod flows;

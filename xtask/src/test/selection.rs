@@ -71,6 +71,9 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Encryption, "sites::"),
     // A cluster with the maximum number of endpoints takes minutes of CPU time.
     (Tier::Cluster, "full::"),
+    // The simulator has the same histories.
+    (Tier::Cluster, "deletions::"),
+    (Tier::Cluster, "absence::a_host_is_dead"),
     // Each fault takes seconds to diagnose and to cure. CI keeps those of containers and of egress.
     (Tier::Cluster, "faults::caveats::"),
     (Tier::Cluster, "faults::remedies::"),
