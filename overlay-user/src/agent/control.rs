@@ -313,7 +313,11 @@ impl Control for Handle {
     }
 
     async fn lease(&self, network: String, lease: Lease) -> ApiResult<Leased> {
-        self.engine().await.ipam()?.lease(&network, &lease).await
+        self.lease_for(None, network, lease).await
+    }
+
+    async fn lease_for(&self, container: Option<String>, network: String, lease: Lease) -> ApiResult<Leased> {
+        self.engine().await.ipam()?.lease(container.as_deref(), &network, &lease).await
     }
 
     async fn accept(&self) -> ApiResult<Accepted> {

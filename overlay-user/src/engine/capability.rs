@@ -118,7 +118,7 @@ pub(crate) trait Ipam: Sync {
     async fn reserve(&self, network: &str, reserve: &Reserve) -> ApiResult<IpamInfo>;
 
     /// Leases an address to an external allocator, such as Docker's.
-    async fn lease(&self, network: &str, lease: &Lease) -> ApiResult<Leased>;
+    async fn lease(&self, container: Option<&str>, network: &str, lease: &Lease) -> ApiResult<Leased>;
 }
 
 /// The keys that protect the engine's own traffic.

@@ -101,6 +101,15 @@ pub trait Control: RuntimeControl + PolicyControl + FlowControl + Clone + Send +
     ) -> impl Future<Output = ApiResult<IpamInfo>> + Send;
     /// Leases an address to an external allocator.
     fn lease(&self, network: String, lease: Lease) -> impl Future<Output = ApiResult<Leased>> + Send;
+    /// The same for the container with this name, if that is known.
+    fn lease_for(
+        &self,
+        _container: Option<String>,
+        network: String,
+        lease: Lease,
+    ) -> impl Future<Output = ApiResult<Leased>> + Send {
+        self.lease(network, lease)
+    }
     /// Confirms a mass deletion and returns the number of endpoints that were held back.
     fn accept(&self) -> impl Future<Output = ApiResult<Accepted>> + Send;
     /// Notifies the other nodes that this one leaves permanently.

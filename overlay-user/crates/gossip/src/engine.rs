@@ -218,7 +218,12 @@ impl Gossiper {
         }
         let changes = self.machine.take_changes();
         if !changes.is_empty() || self.fault.is_some() {
-            match self.store.save_changes(&changes, self.machine.edits(), self.machine.own()) {
+            match self.store.save_changes(
+                &changes,
+                self.machine.edits(),
+                &self.machine.freed,
+                self.machine.own(),
+            ) {
                 Ok(()) => self.fault = None,
                 Err(error) => self.fault(&error),
             }

@@ -240,7 +240,17 @@ impl Gossip {
 
     /// Allocates an address of a subnet for an external IPAM client, waiting if a block must be leased first.
     pub async fn allocate_address(&self, network: &str, subnet: IpNet) -> Result<IpAddr, MembershipError> {
-        self.change_when_settled(|machine| machine.allocate_address(network, subnet)).await
+        self.allocate_address_for(None, network, subnet).await
+    }
+
+    /// The same for the container with this name, which gets its former address if that is free.
+    pub async fn allocate_address_for(
+        &self,
+        name: Option<&str>,
+        network: &str,
+        subnet: IpNet,
+    ) -> Result<IpAddr, MembershipError> {
+        self.change_when_settled(|machine| machine.allocate_address_for(name, network, subnet)).await
     }
 
     /// Publishes a lost endpoint of this node again, as the peers remember it or else from `installed`.

@@ -244,6 +244,7 @@ fn machine(
     };
     let mut machine = Machine::new(&options.node, generation, node, store.saved());
     machine.set_limits(Limits::GOSSIP);
+    machine.freed.clone_from(&store.freed);
     machine.restore_edits(store.edits(&options.node));
     for peer in peers {
         machine.restore(&peer.name, peer.generation, peer.records.clone());

@@ -208,4 +208,16 @@ mod tests {
         locator.round(at(5) + NAT_LIFETIME, own, &[peer], BTreeSet::new());
         assert_eq!(locator.observed(), None);
     }
+
+    #[test]
+    fn many_peers_are_greeted_in_turn_and_less_often() {
+        let names: Vec<String> = (0..3 * MAX_PER_ROUND + 2).map(|number| format!("n{number}")).collect();
+        let peer = node("", "203.0.113.2", None);
+        let peers: Vec<_> = names.iter().map(|name| Target { name, ..peer }).collect();
+        let (own, mut locator) = (node("h1", "10.0.0.1", Some("203.0.113.1")), Locator::default());
+        let mut greeted = |now| [(); 5].map(|()| locator.round(now, own, &peers, BTreeSet::new()).1.len());
+        let (all, interval) = ([16, 16, 16, 2, 0], INTERVAL_PER_PEER * names.len() as u32);
+        assert_eq!([at(0), interval].map(&mut greeted), [all; 2]);
+        assert_eq!([interval + MIN_INTERVAL, 2 * interval].map(greeted), [[0; 5], all]);
+    }
 }

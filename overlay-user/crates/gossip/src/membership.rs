@@ -10,7 +10,7 @@
 //! - `machine` is the state machine of one node.
 //! - `guard` protects the datapath from a mass deletion.
 
-mod blocks;
+pub(crate) mod blocks;
 mod command;
 mod editable;
 pub mod guard;

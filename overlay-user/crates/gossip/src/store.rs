@@ -4,6 +4,7 @@
 //! followed by one line per batch of changes, and is compacted when those lines reach the snapshot's size. `peers.json`
 //! may lag: it only keeps a restarted node from treating its peers as dead before their first message arrives.
 
+mod numbered;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +27,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::membership::{
     known::{Known, RecordSet, reset_seq},
     liveness::{Liveness, Silence, VOUCH},
-    machine::{Change, Edits},
+    machine::{Change, Edits, Freed},
     record::{Key, NodeRecord, Record, RemovedNode},
 };
 
@@ -50,6 +51,8 @@ const REFUSED: &str = "refused";
 
 /// The prefix of the metadata entries among this node's records that hold its updates.
 const EDIT: &str = "edit/";
+/// The same for its deleted endpoints.
+const FREED: &str = "freed/";
 
 /// Keys and values in their wire format.
 type Texts = BTreeMap<String, String>;
@@ -101,6 +104,7 @@ pub(super) struct Store {
     is_refused: bool,
     saved: Vec<(Key, Record)>,
     edits: Edits,
+    pub(super) freed: Freed,
     /// The open `gossip.json` and the bytes left for changes; `None` if the next write must be a snapshot.
     log: Option<(fs::File, u64)>,
     /// The open backup of `gossip.json`.
@@ -122,11 +126,19 @@ impl Store {
         let is_refused = saved.records.contains_key(REFUSED);
         let peers = PEERS.at(state_dir);
         let generation = saved.generation;
-        let edit = |(key, text): (&String, &String)| {
-            Some((key.strip_prefix(EDIT)?.parse().ok()?, serde_json::from_str(text).ok()?))
-        };
-        let edits = saved.records.iter().filter_map(edit).collect();
-        Ok(Self { own, peers, generation, name, is_refused, saved: records, edits, log: None, backup: None })
+        let (edits, freed) = (numbered::read(EDIT, &saved.records), numbered::read(FREED, &saved.records));
+        Ok(Self {
+            own,
+            peers,
+            generation,
+            name,
+            is_refused,
+            saved: records,
+            edits,
+            freed,
+            log: None,
+            backup: None,
+        })
     }
 
     /// The saved name and generation, if the node has been renamed since.
@@ -188,19 +200,15 @@ impl Store {
         &mut self,
         changes: &[Change],
         edits: &Edits,
+        freed: &Freed,
         all: impl Iterator<Item = (&'r Key, &'r Record)>,
     ) -> io::Result<()> {
         let text = |record: &Option<Record>| record.as_ref().map(Record::text);
         let changed = changes.iter().map(|change| (change.key.to_string(), text(&change.record)));
         let changed = changed.chain([(NAME.to_owned(), self.name.clone())]);
         let mut changed: Changed = changed.collect();
-        if !self.edits.keys().eq(edits.keys()) {
-            let counts = self.edits.keys().chain(edits.keys());
-            let differing =
-                counts.filter(|count| self.edits.contains_key(count) != edits.contains_key(count));
-            changed.extend(differing.map(|count| edit_entry(edits, *count)));
-            self.edits.clone_from(edits);
-        }
+        changed.extend(numbered::update(EDIT, &mut self.edits, edits));
+        changed.extend(numbered::update(FREED, &mut self.freed, freed));
         let line = line(&changed)?;
         let log = self.log.take().filter(|(file, _)| is_same_file(file, self.own.path()));
         match log {
@@ -230,7 +238,8 @@ impl Store {
         let mut records = texts(records);
         records.extend(self.name.clone().map(|name| (NAME.to_owned(), name)));
         records.extend(self.is_refused.then(|| (REFUSED.to_owned(), String::new())));
-        change(&mut records, self.edits.keys().map(|count| edit_entry(&self.edits, *count)).collect());
+        change(&mut records, numbered::update(EDIT, &mut Edits::new(), &self.edits));
+        change(&mut records, numbered::update(FREED, &mut Freed::new(), &self.freed));
         let line = line(&Own { generation, records })?;
         self.backup = self.own.write_for_appending(&line)?;
         let file = fs::OpenOptions::new().append(true).open(self.own.path())?;
@@ -278,10 +287,6 @@ impl Store {
 
 fn texts<'r>(records: impl Iterator<Item = (&'r Key, &'r Record)>) -> Texts {
     records.map(|(key, record)| (key.to_string(), record.text())).collect()
-}
-
-fn edit_entry(edits: &Edits, count: u64) -> (String, Option<String>) {
-    (format!("{EDIT}{count}"), edits.get(&count).and_then(|edit| serde_json::to_string(edit).ok()))
 }
 
 /// Parses saved records, skipping invalid ones.

@@ -56,7 +56,7 @@ impl engine::Ipam for GossipEngine {
         found.ok_or_else(|| ApiError::not_found(format!("network {network:?} is gone")))
     }
 
-    async fn lease(&self, network: &str, lease: &Lease) -> ApiResult<Leased> {
+    async fn lease(&self, container: Option<&str>, network: &str, lease: &Lease) -> ApiResult<Leased> {
         let gossip = &self.gossip;
         let subnet: IpNet = lease.subnet.parse().map_err(|_| {
             ApiError::invalid(format!(
@@ -64,7 +64,7 @@ impl engine::Ipam for GossipEngine {
                 lease.subnet
             ))
         })?;
-        let ip = gossip.allocate_address(network, subnet).await?;
+        let ip = gossip.allocate_address_for(container, network, subnet).await?;
         Ok(Leased { ip: ip.to_string() })
     }
 }

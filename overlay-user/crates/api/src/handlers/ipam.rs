@@ -1,6 +1,8 @@
 //! Handlers for address management.
 
-use axum::response::Response;
+use std::collections::BTreeMap;
+
+use axum::{http::Uri, response::Response};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::{created, reply};
@@ -52,14 +54,20 @@ async fn ipam_reserve<C: Control>(
 #[utoipa::path(
     post,
     path = "/v1/networks/{name}/leases",
-    params(("name" = String, Path, description = "Network name.")),
+    params(
+        ("name" = String, Path, description = "Network name."),
+        ("container" = Option<String>, Query, description = "The container's name. It gets its former address if that is free.")
+    ),
     request_body = Lease,
     responses((status = 201, body = Leased))
 )]
 async fn lease<C: Control>(
     Agent(control): Agent<C>,
     Segment(name): Segment,
+    uri: Uri,
     Body(lease): Body<Lease>,
 ) -> Response {
-    created(control.lease(name, lease).await)
+    let mut query: BTreeMap<String, String> =
+        serde_urlencoded::from_str(uri.query().unwrap_or_default()).unwrap_or_default();
+    created(control.lease_for(query.remove("container"), name, lease).await)
 }

@@ -96,8 +96,11 @@ impl Gossiper {
             return now;
         }
         let mut seen = seen;
-        if now.advances > seen.advances && self.machine.lower_generation(name, generation) {
+        let fits_now = self.ignored.get(name).is_some_and(|ignored| ignored.over_limit > 0)
+            && self.machine.known().has_room(name);
+        if now.advances > seen.advances && (self.machine.lower_generation(name, generation) || fits_now) {
             // Replay all of its records from the beginning.
+            self.ignored.remove(name);
             (seen.version, now.version) = (0, 0);
         }
         let is_latest = self.machine.known().record_set(name).is_none_or(|set| set.generation <= generation);

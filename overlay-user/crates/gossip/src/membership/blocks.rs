@@ -11,7 +11,7 @@ const V4: u8 = 26;
 /// Prefix length of an IPv6 block.
 const V6: u8 = 112;
 /// Maximum number of blocks considered per subnet; more than a gossip cluster has nodes.
-const MAX_BLOCKS: usize = 4096;
+pub(crate) const MAX_BLOCKS: usize = 4096;
 /// Maximum number of addresses in a block: the size of an IPv6 block.
 const MAX_ADDRESSES: usize = 1 << 16;
 

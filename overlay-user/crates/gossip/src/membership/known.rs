@@ -149,6 +149,12 @@ impl Known {
         self.index.touch_all();
     }
 
+    /// Whether any further record of a node would be within the limits.
+    pub(crate) fn has_room(&self, node: &str) -> bool {
+        let has_room = |set: &RecordSet| set.meta.max(set.records.len() - set.meta) < MAX_RECORDS;
+        self.record_sets.get(node).map_or(self.record_sets.len() < MAX_NODES, has_room)
+    }
+
     /// Parses and applies a peer's record. `None` deletes the key.
     pub fn learn(&mut self, node: &str, generation: u64, key: &str, value: Option<&str>) -> Learned {
         let key: Key = match key.parse() {

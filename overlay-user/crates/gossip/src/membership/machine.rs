@@ -10,6 +10,7 @@ pub(crate) mod collect;
 mod drained;
 mod earlier;
 mod endpoint;
+pub(crate) mod freed;
 mod gone;
 mod hold;
 mod in_use;
@@ -36,7 +37,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::cluster::{Network, error::MembershipError, policy::Selector};
 
-pub(crate) use self::replay::Edits;
+pub(crate) use self::{freed::Freed, replay::Edits};
 pub use super::record::Change;
 use super::{
     incremental::{TrackedView, ViewUpdate},
@@ -85,6 +86,7 @@ pub struct Machine {
     /// Cache of the selectors of the policies, with its index version.
     named: (u64, HashSet<Selector>),
     edits: Edits,
+    pub(crate) freed: Freed,
     in_use: in_use::InUse,
     /// The edits that the next checkpoint of each kind covers.
     prepared: BTreeMap<Kind, History>,
@@ -122,6 +124,7 @@ impl Machine {
             networks: (0, BTreeMap::new()),
             named: (0, HashSet::new()),
             edits: Edits::new(),
+            freed: Freed::new(),
             time: clock::Time::default(),
             in_use: in_use::InUse::default(),
             prepared: BTreeMap::new(),

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use super::{MIN_LOG_BYTES, Store};
 use crate::membership::{
     known::{Known, Learned},
-    machine::{Change, Edits},
+    machine::{Change, Edits, Freed},
     record::{Key, Record},
 };
 
@@ -44,7 +44,7 @@ impl Node {
                 None => _ = self.own.remove(&change.key),
             }
         }
-        self.store.save_changes(changes, &Edits::new(), self.own.iter())
+        self.store.save_changes(changes, &Edits::new(), &Freed::new(), self.own.iter())
     }
 }
 

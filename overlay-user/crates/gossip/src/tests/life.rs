@@ -1,8 +1,9 @@
 //! Simulates months in the life of a cluster with the whole engine: chitchat, liveness, the state files and the keys.
 //!
 //! `net` is the underlay, and `world` has the hosts and what an operator does to them. `history` derives such actions from a
-//! seed, and `oracle` judges the result by the commands that were accepted. `members`, `edits` and `limits` are fixed histories.
+//! seed, and `oracle` judges the result by the commands that were accepted. The other modules are fixed histories.
 
+mod addresses;
 mod edits;
 mod history;
 mod limits;
@@ -11,6 +12,7 @@ mod merges;
 mod net;
 mod objects;
 mod oracle;
+mod sizes;
 mod world;
 
 use std::{env, ops::Range, thread};

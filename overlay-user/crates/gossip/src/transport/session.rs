@@ -35,17 +35,17 @@ use super::{
 };
 
 /// Minimum lifetime of a cookie in seconds; the maximum is twice that.
-const COOKIE_SECS: u64 = 4;
+pub(super) const COOKIE_SECS: u64 = 4;
 /// Maximum number of replies to hellos per second.
-const MAX_REPLIES: u32 = 1024;
+pub(super) const MAX_REPLIES: u32 = 1024;
 /// Maximum number of hellos per second triggered by datagrams for another session.
-const MAX_CHALLENGES: u32 = 256;
+pub(super) const MAX_CHALLENGES: u32 = 256;
 /// Minimum interval between hellos to a peer.
 const HELLO_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum interval between pings to a peer.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer round-trip times are discarded as implausible.
-const MAX_RTT: Duration = Duration::from_secs(10);
+pub(super) const MAX_RTT: Duration = Duration::from_secs(10);
 
 /// The result of receiving a datagram.
 #[derive(Debug, Default)]

@@ -67,7 +67,7 @@ impl Machine {
         }
         let mut ips = request.ips.clone();
         if ips.is_empty() || request.all_families && ips.len() < MAX_IPS {
-            ips.extend(self.lease(&network, &request.ips, &request.allowed_ips)?);
+            ips.extend(self.lease(&network, &request)?);
             // The fast path expects the IPv4 address first.
             ips.sort_by_key(IpAddr::is_ipv6);
         }
@@ -88,6 +88,7 @@ impl Machine {
         for ip in &ips {
             self.pending_ips.remove(&(request.network.clone(), *ip));
         }
+        self.record_reused(&request.network, &ips);
         let count = self.stamp()?.count;
         let vni = network.vni.get();
         let EndpointRequest { allowed_ips, name, labels, host, identity, .. } = request;
@@ -185,6 +186,7 @@ impl Machine {
     pub fn delete_endpoint(&mut self, id: &EndpointId) -> Result<(), MembershipError> {
         let key = Key::Endpoint(id.clone());
         if self.publishes(&key) {
+            self.record_freed(id);
             self.publish(key, None);
             return Ok(());
         }

@@ -205,7 +205,7 @@ impl Machine {
 }
 
 /// Number of addresses in a prefix.
-fn size(prefix: &IpNet) -> u128 {
+pub(super) fn size(prefix: &IpNet) -> u128 {
     let bits = u32::from(prefix.max_prefix_len() - prefix.prefix_len());
     1_u128.checked_shl(bits).unwrap_or(u128::MAX)
 }

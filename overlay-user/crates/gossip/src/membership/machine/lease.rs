@@ -4,9 +4,9 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use ipnet::IpNet;
-use overlay_model::cluster::{Network, error::MembershipError};
+use overlay_model::cluster::{EndpointRequest, Network, error::MembershipError};
 
-use super::Machine;
+use super::{Machine, ipam::size};
 use crate::membership::{
     blocks::{blocks_for, free_in},
     liveness::Alive,
@@ -23,6 +23,9 @@ const IDLE: Duration = Duration::from_mins(5);
 /// How long an address allocated to an external IPAM client stays reserved for its endpoint.
 const PENDING_TTL: Duration = Duration::from_mins(1);
 
+/// The blocks of a node may include the subnet's first and last address, and its gateway.
+const UNUSABLE: u128 = 3;
+
 impl Machine {
     /// Allocates an address of a subnet, or of a range in it, for an external IPAM client, and reserves it for a minute.
     ///
@@ -30,28 +33,38 @@ impl Machine {
     ///
     /// Fails if no address is free. After `MembershipError::Settling`, retry shortly.
     pub fn allocate_address(&mut self, network: &str, subnet: IpNet) -> Result<IpAddr, MembershipError> {
+        self.allocate_address_for(None, network, subnet)
+    }
+
+    /// The same for the container with this name, if that is known.
+    pub(crate) fn allocate_address_for(
+        &mut self,
+        name: Option<&str>,
+        network: &str,
+        subnet: IpNet,
+    ) -> Result<IpAddr, MembershipError> {
+        let request = EndpointRequest { name: name.map(str::to_owned), ..EndpointRequest::default() };
         let found = self.networks().get(network).cloned();
         let network = found.ok_or_else(|| MembershipError::NoNetwork(network.to_owned()))?;
         let now = self.liveness.now();
         self.pending_ips.retain(|_, since| now.saturating_sub(*since) < PENDING_TTL);
-        let ip = self.lease_from(&network, &[subnet], &[])?.ok_or(MembershipError::Settling)?;
+        let ip = self.lease_from(&network, &[subnet], &request)?.ok_or(MembershipError::Settling)?;
         self.pending_ips.insert((network.name, ip), now);
         Ok(ip)
     }
 
-    /// Allocates one address for each address family of a network that `ips` has none of.
+    /// Allocates one address for each address family of a network that the request has none of.
     pub(super) fn lease(
         &mut self,
         network: &Network,
-        ips: &[IpAddr],
-        allowed_ips: &[IpNet],
+        request: &EndpointRequest,
     ) -> Result<Vec<IpAddr>, MembershipError> {
         let mut found = Vec::new();
         for is_v4 in [true, false] {
             let family = network.subnets.iter().filter(|subnet| subnet.network().is_ipv4() == is_v4);
             let family: Vec<IpNet> = family.copied().collect();
-            if !family.is_empty() && !ips.iter().any(|ip| ip.is_ipv4() == is_v4) {
-                found.push(self.lease_from(network, &family, allowed_ips)?);
+            if !family.is_empty() && !request.ips.iter().any(|ip| ip.is_ipv4() == is_v4) {
+                found.push(self.lease_from(network, &family, request)?);
             }
         }
         // Try both families before failing, so that their claims settle concurrently.
@@ -64,7 +77,7 @@ impl Machine {
         &mut self,
         network: &Network,
         subnets: &[IpNet],
-        allowed_ips: &[IpNet],
+        request: &EndpointRequest,
     ) -> Result<Option<IpAddr>, MembershipError> {
         let name = network.name.as_str();
         let definition = self.known.index().definitions.get(name);
@@ -72,26 +85,30 @@ impl Machine {
         let is_used = |ip: IpAddr| {
             !subnets.iter().any(|subnet| subnet.contains(&ip))
                 || self.ip_owner(name, ip).is_some()
-                || allowed_ips.contains(&IpNet::from(ip))
+                || request.allowed_ips.contains(&IpNet::from(ip))
                 || self.known.index().network(name).is_some_and(|index| index.floating.contains_key(&ip))
                 || self.check_not_vip(name, ip).is_err()
                 || self.pending_ips.contains_key(&(name.to_owned(), ip))
         };
-        let free_in = |block: &IpNet| {
+        let free_in = |block: &IpNet, skipped: &BTreeSet<IpAddr>| {
             let lent = self.lent(name, block);
             let is_lent = |ip: IpAddr| lent.iter().any(|lent| lent.contains(&ip));
-            free_in(block, network, reserved, |ip| is_used(ip) || is_lent(ip))
+            free_in(block, network, reserved, |ip| skipped.contains(&ip) || is_used(ip) || is_lent(ip))
         };
-        let mut is_waiting = false;
-        for block in self.own_blocks(name, subnets) {
-            match free_in(&block) {
-                Some(ip) if self.is_settled(name, block) => return Ok(Some(ip)),
-                Some(_) => is_waiting = true,
-                None => {}
-            }
-        }
-        if is_waiting {
-            return Ok(None);
+        let (own, none) = (self.own_blocks(name, subnets), BTreeSet::new());
+        let (settled, settling): (Vec<IpNet>, Vec<IpNet>) =
+            own.iter().partition(|block| self.is_settled(name, **block));
+        let is_free = |ip: IpAddr| {
+            settled.iter().any(|block| block.contains(&ip) && !self.lent(name, block).contains(&ip.into()))
+                && free_in(&ip.into(), &none).is_some()
+        };
+        let freed = self.freed_in(name).map(|(ip, _)| ip).collect();
+        let former = self
+            .freed_in(name)
+            .rfind(|(ip, former)| former.name.is_some() && former.name == request.name && is_free(*ip));
+        let ip = former.map(|(ip, _)| ip).or_else(|| settled.iter().find_map(|block| free_in(block, &freed)));
+        if ip.is_some() || settling.iter().any(|block| free_in(block, &none).is_some()) {
+            return Ok(ip);
         }
         let held = resolve::blocks(&self.known, &|node| self.alive(node), name);
         let blocks = || {
@@ -100,12 +117,22 @@ impl Machine {
                 blocks_for(subnet.unwrap_or(range), range, &self.name)
             })
         };
-        let free = blocks().find(|block| !held.contains_key(block) && free_in(block).is_some());
-        let block = free.or_else(|| {
+        let unleased = || blocks().filter(|block| !held.contains_key(block));
+        let free = || unleased().find(|block| free_in(block, &none).is_some());
+        if let Some((oldest, former)) = self.freed_in(name).find(|(ip, _)| is_free(*ip)) {
+            // With twice the addresses that it has used, a node can restart all its containers at other ones.
+            let addresses: u128 = own.iter().map(size).sum();
+            let has_enough = addresses >= 2 * former.endpoints as u128 + UNUSABLE;
+            // A quarter of the blocks is left to the nodes that have no free address.
+            if has_enough || unleased().count() <= blocks().count() / 4 || free().is_none() {
+                return Ok(Some(oldest));
+            }
+        }
+        let block = free().or_else(|| {
             // Borrow only from a node that is up: only it can report that it has just allocated the address.
             let lends =
                 |block: &IpNet| held.get(block).is_some_and(|(_, node)| self.alive(node) == Alive::Up);
-            blocks().filter(lends).find_map(|block| free_in(&block)).map(IpNet::from)
+            blocks().filter(lends).find_map(|block| free_in(&block, &none)).map(IpNet::from)
         });
         let block = block.ok_or_else(|| MembershipError::Exhausted(name.to_owned()))?;
         let record = Record::Block(BlockRecord { count: self.stamp()?.count });

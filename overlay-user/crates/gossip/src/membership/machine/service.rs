@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_common::MacAddr;
-use overlay_model::cluster::{EndpointId, Network, Service, ServiceId, error::MembershipError, vip_mac};
+use overlay_model::cluster::{
+    EndpointId, EndpointRequest, Network, Service, ServiceId, error::MembershipError, vip_mac,
+};
 
 use super::{Machine, earlier::Since};
 use crate::membership::record::{History, ServiceDefinition, ServiceRecord};
@@ -23,7 +25,7 @@ impl Machine {
         }
         self.check_service_limit()?;
         if service.vips.is_empty() {
-            service.vips = self.lease(&network, &[], &[])?;
+            service.vips = self.lease(&network, &EndpointRequest::default())?;
         }
         service.check().map_err(MembershipError::Service)?;
         for vip in &service.vips {

@@ -1,7 +1,10 @@
 //! Sessions without I/O: the handshake, address verification and replay protection.
 
 use super::*;
-use crate::transport::{layout, replay};
+use crate::transport::{
+    layout, replay,
+    session::{COOKIE_SECS, MAX_CHALLENGES, MAX_REPLIES, MAX_RTT},
+};
 
 const START: Duration = Duration::ZERO;
 
@@ -286,4 +289,36 @@ fn hellos_to_a_silent_peer_are_rate_limited() {
     assert_eq!(one.send(START, &other, &[]).len(), 0);
     assert_eq!(one.send(START, &other, &message(64 * 1024 + 1)).len(), 0);
     assert_eq!(one.counters.snapshot().unsent, 1001);
+}
+
+#[test]
+fn a_late_reply_completes_no_handshake_and_measures_no_rtt() {
+    for (late, messages) in [(0, 1), (1, 0)] {
+        let (mut one, mut other) = (Node::new(1, security(1)), Node::new(2, security(1)));
+        let hello = one.send(START, &other, b"x");
+        let reply = other.receive(START, one.address, &hello);
+        let rest = one.receive(START, other.address, &reply);
+        other.receive(at(2000 * COOKIE_SECS - 1 + late), one.address, &rest);
+        assert_eq!(other.messages.len(), messages);
+
+        let (mut one, mut other) = pair();
+        let ping = one.send(START, &other, b"x");
+        let pong = other.receive(START, one.address, &ping);
+        one.receive(MAX_RTT + at(late), other.address, &pong);
+        assert_eq!(one.rtt.iter().count(), messages);
+    }
+}
+
+#[test]
+fn replies_and_challenges_are_rate_limited() {
+    let (mut one, mut other) = pair();
+    let data = one.send(START, &other, &message(100));
+    other.reopen(security(1));
+    let from = |number: u32| SocketAddr::from(([192, 0, 2, 9], number as u16));
+    for now in [at(1000), at(2000)] {
+        let challenges = (0..=MAX_CHALLENGES).flat_map(|number| other.receive(now, from(number), &data));
+        assert_eq!(challenges.count(), MAX_CHALLENGES as usize);
+        let hellos = (0..=MAX_REPLIES).flat_map(|number| one.core.send(now, from(number), b"x"));
+        assert_eq!(other.receive(now, from(0), &hellos.collect::<Vec<_>>()).len(), MAX_REPLIES as usize);
+    }
 }

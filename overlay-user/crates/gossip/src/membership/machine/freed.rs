@@ -1,0 +1,65 @@
+//! The addresses that this node's containers have had. Clients cache addresses, so each is reused last, except by a
+//! container with the same name.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use ipnet::IpNet;
+use overlay_model::cluster::EndpointId;
+use serde::{Deserialize, Serialize};
+
+use super::Machine;
+use crate::membership::record::Key;
+
+/// Maximum number of deleted endpoints that a node remembers.
+pub(crate) const MAX_FREED: usize = 512;
+
+/// The deleted endpoints, numbered in the order of their deletion.
+pub(crate) type Freed = BTreeMap<u64, FormerEndpoint>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FormerEndpoint {
+    pub(super) network: String,
+    pub(super) ips: Vec<IpAddr>,
+    pub(super) name: Option<String>,
+    /// The number of endpoints that this node then had in the network. All of them may return together.
+    pub(super) endpoints: usize,
+}
+
+impl Machine {
+    /// Remembers a local endpoint that is about to be deleted, if its addresses are leased.
+    pub(super) fn record_freed(&mut self, id: &EndpointId) {
+        let Some(record) = self.endpoint_record(&self.name, id) else { return };
+        let (network, keys) = (id.network(), || self.own().map(|(key, _)| key));
+        let has_ip = |block: IpNet| record.ips.iter().any(|ip| block.contains(ip));
+        if !keys().filter_map(Key::block).any(|(of, block)| of == network && has_ip(block)) {
+            return;
+        }
+        let former = FormerEndpoint {
+            network: network.to_owned(),
+            ips: record.ips.clone(),
+            name: record.name.clone(),
+            endpoints: keys()
+                .filter(|key| matches!(key, Key::Endpoint(id) if id.network() == network))
+                .count(),
+        };
+        let number = self.freed.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        self.freed.insert(number, former);
+        if self.freed.len() > MAX_FREED {
+            self.freed.pop_first();
+        }
+    }
+
+    pub(super) fn record_reused(&mut self, network: &str, ips: &[IpAddr]) {
+        self.freed
+            .retain(|_, former| former.network != network || !ips.iter().any(|ip| former.ips.contains(ip)));
+    }
+
+    /// The freed addresses of a network, the oldest first.
+    pub(super) fn freed_in(
+        &self,
+        network: &str,
+    ) -> impl DoubleEndedIterator<Item = (IpAddr, &FormerEndpoint)> {
+        let own = self.freed.values().filter(move |former| former.network == network);
+        own.flat_map(|former| former.ips.iter().map(move |ip| (*ip, former)))
+    }
+}
