@@ -1,6 +1,7 @@
 //! Provides for the DNS server, which is a process of its own: its device, its zone, and its start.
 
 mod notes;
+mod projects;
 mod redirects;
 
 use std::{
@@ -17,7 +18,7 @@ use overlay_dns::{Attached, LOG_FILE, Program, ZONE_FILE, Zone};
 use overlay_host::tap;
 use overlay_model::{
     config::DnsSection,
-    paths::RUN_DIR,
+    paths::{Paths, RUN_DIR},
     problem::{Problem, ProblemCode},
     tables::{
         Ifindex,
@@ -27,8 +28,7 @@ use overlay_model::{
 use overlay_util::files;
 use tokio::process::{Child, Command};
 
-pub(super) use self::notes::notes;
-use self::redirects::Redirects;
+use self::{projects::SavedProjects, redirects::Redirects};
 use super::{edge::HostNetwork, endpoints::Bindings};
 
 /// How long systemd has to start the server's unit, which outlives the agent's. After that, the agent starts the server.
@@ -44,6 +44,7 @@ pub(super) struct Dns {
     run_dir: PathBuf,
     config: DnsSection,
     program: Option<Program>,
+    projects: SavedProjects,
     /// The state that the zone was computed from, and the hash of the file.
     written: Option<(Revision, u64)>,
     /// Whether the device or the zone may exist.
@@ -61,9 +62,10 @@ fn is_needed(state: &State) -> Option<bool> {
 }
 
 impl Dns {
-    pub(super) fn new(run_dir: PathBuf, config: DnsSection) -> Self {
+    pub(super) fn new(paths: &Paths, config: DnsSection) -> Self {
         Self {
-            run_dir,
+            run_dir: paths.run_dir.clone(),
+            projects: SavedProjects::open(&paths.state_dir),
             config,
             program: Program::own().ok(),
             written: None,
@@ -115,11 +117,12 @@ impl Dns {
         if is_needed(state) != Some(true) {
             return Ok(());
         }
+        let written = self.write_zone(state, bindings);
         let failed = |what: &str, error: io::Error| {
             Problem::new(ProblemCode::Dns, format!("cannot {what} the DNS server: {error}"))
                 .with_fix(format!("make room in {}", self.run_dir.display()))
         };
-        self.written = Some(self.write_zone(state, bindings).map_err(|error| failed("update", error))?);
+        self.written = Some(written.map_err(|error| failed("update", error))?);
         let is_running = self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)));
         let Some(absent) = self.absent_since.map(|since| since.elapsed()) else { return Ok(()) };
         let problem = (absent >= START_TIMEOUT).then(|| self.absence());
@@ -129,10 +132,12 @@ impl Dns {
         problem.map_or(Ok(()), Err)
     }
 
-    fn write_zone(&self, state: &State, bindings: &Bindings) -> io::Result<(Revision, u64)> {
+    fn write_zone(&mut self, state: &State, bindings: &Bindings) -> io::Result<(Revision, u64)> {
         let path = self.run_dir.join(ZONE_FILE);
         let written = self.written.filter(|_| path.exists());
-        if let Some(current) = written.filter(|(revision, _)| *revision == state.revision()) {
+        if !self.projects.read_dockers()
+            && let Some(current) = written.filter(|(revision, _)| *revision == state.revision())
+        {
             return Ok(current);
         }
         let attached = bindings.iter().map(|(id, binding)| Attached {
@@ -142,6 +147,9 @@ impl Dns {
         });
         let mut zone = Zone::of(state, attached);
         (zone.program, zone.resolv_conf) = (self.program.clone(), self.config.resolv_conf.clone());
+        self.projects.update(state);
+        zone.project_names =
+            self.projects.all.iter().map(|(name, it)| (name.clone(), it.names.clone())).collect();
         let text = serde_json::to_vec(&zone)?;
         let hash = fnv1a(text.iter().copied());
         if written.is_none_or(|(_, known)| known != hash) {

@@ -126,7 +126,7 @@ impl Firewall {
         self.drops.totals()
     }
 
-    /// Reports the connections that another firewall on this host drops.
+    /// Reports the connections that another firewall on this host drops, or should drop.
     pub(super) fn check_forwarded(&mut self, health: &mut Health) {
         let rules = self.applied.as_ref().filter(|rules| !rules.interfaces.is_empty());
         // `ensure` reports a table that cannot be read.
@@ -136,6 +136,9 @@ impl Firewall {
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
         self.monitor.excuse(|traffic| rules.is_some_and(|rules| is_intended(traffic, rules, &*self.kernel)));
         health.update(ProblemCode::EgressBlocked, self.monitor.problem(firewall::other_firewalls));
+        for code in [ProblemCode::RestrictionIgnored, ProblemCode::OptionIgnored] {
+            health.update(code, self.kernel.docker_user().filter(|problem| problem.code == code));
+        }
     }
 
     /// Fails if a network needs a host interface, and that interface or its rules are not in place yet.

@@ -12,7 +12,7 @@ use overlay_api::types::{self, Change, ChangeKind, NodeInfo, NodeState};
 use overlay_model::{
     cluster::Cluster,
     datapath::connections::ConnectionUsage,
-    problem::{Problem, ProblemCode},
+    problem::{Problem, ProblemCode, Severity},
     tables::event::Event,
 };
 use overlay_util::tasks::Tasks;
@@ -57,7 +57,11 @@ impl Health {
     /// Records a problem, replacing any other with its code. Logs it unless the message is unchanged.
     pub(super) fn report(&mut self, problem: Problem) {
         if self.problem(problem.code).is_none_or(|known| known.message != problem.message) {
-            tracing::error!("{}", problem.message);
+            if problem.code.severity() == Severity::Note {
+                tracing::warn!("{}", problem.message);
+            } else {
+                tracing::error!("{}", problem.message);
+            }
             self.clear(problem.code);
         }
         match self.problems.iter_mut().find(|known| known.code == problem.code) {

@@ -136,7 +136,7 @@ impl Agent {
             firewall: Firewall::new(config, reserved, netfilter),
             schedule: Schedule::new(&PARTS),
             flows: Flows::new(config.vxlan.port),
-            dns: Dns::new(paths.run_dir.clone(), config.dns.clone()),
+            dns: Dns::new(paths, config.dns.clone()),
             multicast: Multicast::new(underlay.vteps(&state)),
             direct: DirectRouting::default(),
             host_routes: HostRoutes::default(),

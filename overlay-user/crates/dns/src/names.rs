@@ -180,9 +180,14 @@ impl Names {
         let networks =
             self.networks(client).filter(|(network, _)| only.is_none_or(|only| network.name == only));
         let (mut best, mut ips) = (None, Vec::new());
+        let own_names = client.project.as_deref().and_then(|project| self.zone.project_names.get(project));
+        let is_own_name = own_names.is_some_and(|names| names.contains(name));
         for (order, (network, index)) in networks.enumerate() {
             for host in with_key(&network.hosts, &index.by_name, |host| &host.names, |own| (**own).cmp(name))
             {
+                if is_own_name && host.project.is_some() && host.project != client.project {
+                    continue;
+                }
                 let rank = (host.project.is_none() || host.project != client.project, order, host.kind);
                 if best.is_none_or(|best| rank < best) {
                     best = Some(rank);

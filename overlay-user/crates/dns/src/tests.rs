@@ -95,6 +95,20 @@ fn the_own_project_wins_and_then_a_service() {
 }
 
 #[test]
+fn no_name_of_a_project_leads_to_another_project() {
+    let (server, mut zone) = (&mut server(), zone());
+    zone.networks[0].hosts.remove(0);
+    server.set_zone(zone.clone(), Instant::now());
+    assert_eq!(addresses(ask(server, 1, "db.")), "10.1.0.3", "control: shop has never had that name");
+    zone.project_names.insert("shop".into(), ["db".into(), "web".into()].into());
+    server.set_zone(zone, Instant::now());
+    assert!(ask(server, 1, "db.").is_none(), "it is forwarded, as by Docker");
+    assert_eq!(addresses(ask(server, 1, "db.blue.internal.")), "");
+    assert_eq!(addresses(ask(server, 1, "web.")), "10.1.0.5", "a service is in no project");
+    assert_eq!(addresses(ask(server, 2, "db.")), "10.1.0.3");
+}
+
+#[test]
 fn a_container_of_podman_has_the_names_and_resolvers_of_its_bridges() {
     let (server, mut zone) = (&mut server(), zone());
     for (port, id) in [(3, "a"), (4, "b"), (5, "c")] {

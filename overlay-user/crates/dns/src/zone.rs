@@ -3,7 +3,7 @@
 mod build;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     net::IpAddr,
     os::unix::fs::MetadataExt as _,
@@ -28,6 +28,8 @@ pub struct Zone {
     pub program: Option<Program>,
     /// The file that lists the resolvers for other names.
     pub resolv_conf: PathBuf,
+    /// The names of each local Compose project, also those that no running container has.
+    pub project_names: BTreeMap<String, BTreeSet<String>>,
     pub(crate) networks: Vec<Network>,
     /// By the interface index of their ports.
     pub(crate) clients: BTreeMap<u32, Client>,

@@ -18,6 +18,7 @@ mod canonical;
 mod chains;
 mod conntrack;
 mod deny;
+mod docker_user;
 mod drops;
 mod forward_rules;
 mod forward_stats;

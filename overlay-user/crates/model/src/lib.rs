@@ -12,5 +12,6 @@ pub mod names;
 pub mod nat;
 pub mod paths;
 pub mod problem;
+pub mod projects;
 pub mod tables;
 pub mod wireguard;

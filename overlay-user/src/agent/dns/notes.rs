@@ -6,18 +6,93 @@ use overlay_common::dns::DOMAIN;
 use overlay_model::{
     cluster::{Cluster, Endpoint, check_dns_name},
     problem::{Problem, ProblemCode},
+    projects::{Projects, shared_names},
     tables::state::State,
 };
-use overlay_util::words::quoted;
+use overlay_util::words::{list, quoted};
 
+use super::Dns;
 use crate::agent::endpoints::Bindings;
 
 /// The number of services that are named.
 const MAX_SHADOWED: usize = 8;
 
-pub(in crate::agent) fn notes(state: &State, bindings: &Bindings) -> impl Iterator<Item = Problem> {
-    incomplete(state)
-        .chain(state.cluster().into_iter().flat_map(|cluster| shadowed_services(cluster, bindings)))
+impl Dns {
+    pub(in crate::agent) fn notes(&self, state: &State, bindings: &Bindings) -> Vec<Problem> {
+        let Some(cluster) = state.cluster() else { return Vec::new() };
+        let local = bindings.iter().filter_map(|(id, _)| cluster.endpoints.get(id));
+        let mut local: Vec<_> = local.filter(|endpoint| has_dns(cluster, endpoint)).collect();
+        let withheld = withheld_names(cluster, &local, &self.projects.all);
+        local.retain(|endpoint| endpoint.is_dockers());
+        incomplete(state)
+            .chain(shadowed_services(cluster, &local))
+            .chain(local_replicas(cluster, &local))
+            .chain(withheld)
+            .chain(self.redirects.failure.clone())
+            .collect()
+    }
+}
+
+fn project(endpoint: &Endpoint) -> Option<&String> {
+    endpoint.compose().map(|compose| &compose.project)
+}
+
+/// The endpoints that have each alias, in the networks of the local ones.
+fn owners<'c>(cluster: &'c Cluster, local: &[&Endpoint]) -> BTreeMap<String, Vec<&'c Endpoint>> {
+    let networks: BTreeSet<&str> = local.iter().map(|endpoint| endpoint.network.as_str()).collect();
+    let mut owners = BTreeMap::<_, Vec<_>>::new();
+    for network in cluster.networks.keys().filter(|name| networks.contains(name.as_str())) {
+        for (_, endpoint) in cluster.endpoints_of(network) {
+            shared_names(endpoint).for_each(|name| owners.entry(name).or_default().push(endpoint));
+        }
+    }
+    owners
+}
+
+/// The names of a local project that only other projects have at the moment.
+fn withheld_names(cluster: &Cluster, local: &[&Endpoint], projects: &Projects) -> Vec<Problem> {
+    let withheld = projects.iter().filter_map(|(own, known)| {
+        let askers: Vec<_> = local.iter().copied().filter(|it| project(it) == Some(own)).collect();
+        let mut names = owners(cluster, &askers);
+        names.retain(|name, owners| {
+            known.names.contains(name) && owners.iter().all(|it| project(it).is_some_and(|it| it != own))
+        });
+        let other = names.values().next()?.first()?.name.as_ref()?;
+        let (own, names) = (quoted(own), list(names.keys()));
+        let message =
+            format!("project {own} has no running {names}, and does not resolve that to another project");
+        let fix = format!("start it; to reach the other project, use its container's name, such as {other}");
+        Some(Problem::new(ProblemCode::NetworkShared, message).with_fix(fix))
+    });
+    withheld.take(MAX_SHADOWED).collect()
+}
+
+/// Docker answers a name with only the local containers that have it.
+fn local_replicas(cluster: &Cluster, local: &[&Endpoint]) -> Vec<Problem> {
+    let (owners, mut found) = (owners(cluster, local), BTreeMap::new());
+    for own in local {
+        let is_replica = |other: &&&Endpoint| {
+            other.node != own.node && other.network == own.network && project(other) == project(own)
+        };
+        let replicated = shared_names(own).find_map(|name| {
+            let nodes: BTreeSet<_> =
+                owners.get(&name)?.iter().filter(is_replica).map(|it| it.node.as_str()).collect();
+            (!nodes.is_empty()).then_some((name, nodes))
+        });
+        let Some((name, nodes)) = replicated else { continue };
+        let service = own.workload().unwrap_or_else(|| name.clone());
+        let message = format!(
+            "{service} runs on this host and on {}, and Docker resolves {} only to the local containers",
+            list(nodes),
+            quoted(&name)
+        );
+        let fix = format!(
+            "connect to {name}.{}.{DOMAIN} to use all; if it should run once, remove the copy, and give `docker compose` --no-deps",
+            own.network
+        );
+        found.insert(service, Problem::new(ProblemCode::DnsBypassed, message).with_fix(fix));
+    }
+    found.into_values().take(MAX_SHADOWED).collect()
 }
 
 fn has_dns(cluster: &Cluster, endpoint: &Endpoint) -> bool {
@@ -25,13 +100,9 @@ fn has_dns(cluster: &Cluster, endpoint: &Endpoint) -> bool {
 }
 
 /// Docker answers a service's name with the local containers of any project.
-fn shadowed_services(cluster: &Cluster, bindings: &Bindings) -> impl Iterator<Item = Problem> {
-    // Only Docker gives a container's ID.
-    let is_dockers =
-        |endpoint: &Endpoint| endpoint.identity.as_ref().is_some_and(|own| own.container.is_some());
-    let local = bindings.iter().filter_map(|(id, _)| cluster.endpoints.get(id));
+fn shadowed_services(cluster: &Cluster, local: &[&Endpoint]) -> impl Iterator<Item = Problem> {
     let mut networks = BTreeMap::<&str, BTreeSet<_>>::new();
-    for endpoint in local.filter(|endpoint| is_dockers(endpoint) && has_dns(cluster, endpoint)) {
+    for endpoint in local {
         networks.entry(&endpoint.network).or_default().extend(endpoint.compose());
     }
     let shadowed = networks.into_iter().flat_map(|(network, local)| {

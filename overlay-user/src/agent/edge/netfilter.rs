@@ -17,7 +17,7 @@ use overlay_host::{
     host_ports,
     netlink::{device_index, sysctl},
 };
-use overlay_model::cluster::Protocol;
+use overlay_model::{cluster::Protocol, problem::Problem};
 use rustix::io::Errno;
 
 /// Binds a port of the host.
@@ -36,6 +36,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn drop_counts(&self) -> Result<BTreeMap<DropReason, u64>, FirewallError>;
     fn forward_stats(&self, rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError>;
     fn has_opened(&self, other: &OtherFirewall) -> bool;
+    fn docker_user(&self) -> Option<Problem>;
     fn reserve(&self) -> Reserve;
 
     // Sysctls.
@@ -97,6 +98,10 @@ impl Netfilter for Nftables {
 
     fn has_opened(&self, other: &OtherFirewall) -> bool {
         self.programs.has_opened(other)
+    }
+
+    fn docker_user(&self) -> Option<Problem> {
+        self.programs.docker_user()
     }
 
     fn reserve(&self) -> Reserve {

@@ -69,13 +69,11 @@ pub(in crate::agent) struct HostPorts {
     table: PortTable,
     blocked: BTreeMap<NodePort, Blocked>,
     reserved: ReservedPorts,
-    /// Names the clients that a forwarded port does not serve.
-    pub(in crate::agent) note: Option<Problem>,
 }
 
 impl HostPorts {
     pub(super) fn new(reserved: ReservedPorts, reserve: Reserve) -> Self {
-        Self { table: PortTable::new(reserve), blocked: BTreeMap::new(), reserved, note: None }
+        Self { table: PortTable::new(reserve), blocked: BTreeMap::new(), reserved }
     }
 
     pub(in crate::agent) fn reserve_for_engine(&mut self, port: Option<(u16, &'static str)>) {
@@ -160,9 +158,7 @@ impl HostPorts {
         self.table.forget_sockets();
         health.update(ProblemCode::PortTaken, self.problem(state));
         let mut limits = ports.iter().filter_map(|port| self.limit(port, state));
-        self.note = limits
-            .next()
-            .map(|first| Problem::new(ProblemCode::PortLimited, first + &and_more(limits.count())));
+        health.set(ProblemCode::PortLimited, limits.next().map(|first| first + &and_more(limits.count())));
     }
 
     /// Assigns a port to its destination, unless it conflicts with another frontend or with a socket of the host.

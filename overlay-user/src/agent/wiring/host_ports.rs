@@ -1,9 +1,12 @@
 //! Who has the ports of this host. The other nodes need to know, because they translate their containers' connections.
 
+use std::{collections::BTreeSet, net::IpAddr};
+
 use overlay_model::{
     cluster::{Endpoint, PortRanges},
-    problem::Problem,
+    problem::{Problem, ProblemCode, Setup},
 };
+use overlay_util::words::{list, quoted};
 
 use super::Agent;
 
@@ -25,6 +28,27 @@ impl Agent {
                 membership.announce_host_ports(&endpoint.id(), ports).await;
             }
         }
+    }
+
+    /// A note on the IPv6 clients that Docker's userland proxy would serve.
+    pub(super) fn ports_without_ipv6(&self) -> Option<Problem> {
+        let underlay = self.state.underlay()?;
+        let is_global =
+            |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
+        let address = underlay.vteps.iter().chain(underlay.other_ips.iter().copied()).find(is_global)?;
+        let limited = self.host_ports().filter(|(endpoint, ports)| {
+            (endpoint.is_dockers() || self.state.setup() == Setup::Swarm)
+                && endpoint.ips.iter().all(IpAddr::is_ipv4)
+                && ports.ports().any(|port| port.address.is_none())
+        });
+        let names: BTreeSet<_> =
+            limited.filter_map(|(endpoint, _)| endpoint.name.as_deref().map(quoted)).collect();
+        let message = format!(
+            "the published ports of {} refuse IPv6 clients, such as those of {address}",
+            list(&names)
+        );
+        let fix = "give the network `enable_ipv6: true` and an IPv6 subnet; if that is intended, publish at 0.0.0.0";
+        (!names.is_empty()).then(|| Problem::new(ProblemCode::PortLimited, message).with_fix(fix))
     }
 
     /// A note on what the other nodes do not know.

@@ -13,10 +13,7 @@ use overlay_model::{
 };
 
 use super::Agent;
-use crate::{
-    agent::{dns, report},
-    engine::Member,
-};
+use crate::{agent::report, engine::Member};
 
 /// A change that has waited for longer is a problem.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -47,11 +44,10 @@ impl Agent {
             .chain(state.policy_notes())
             .chain(self.health.lost_edits())
             .chain(self.health.problems().iter().filter(|problem| is_note(problem)).cloned())
-            .chain(dns::notes(state, self.endpoints.bindings()))
-            .chain(self.dns.redirects.failure.clone())
+            .chain(self.dns.notes(state, self.endpoints.bindings()))
             .chain(self.label_ports.iter().cloned())
             .chain(self.unannounced_ports())
-            .chain(self.firewall.ports_mut().note.clone())
+            .chain(self.ports_without_ipv6())
             .chain(self.underlay.nat_note(state))
             .chain(self.underlay.silent_nodes.clone())
             .chain(self.engine.note())

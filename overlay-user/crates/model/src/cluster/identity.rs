@@ -200,6 +200,11 @@ impl Identity {
 }
 
 impl Endpoint {
+    /// Whether it is a container of Docker outside a swarm. No other runtime gives the container's ID.
+    pub fn is_dockers(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.container.is_some())
+    }
+
     /// Its Compose service.
     pub fn compose(&self) -> Option<&ComposeService> {
         self.identity.as_ref()?.compose.as_ref()

@@ -105,6 +105,10 @@ state_files! {
         "The history shown by `overlay events`.",
         "The history starts again.",
         None;
+    PROJECT_NAMES, "project-names.json", Agent, Unsynced,
+        "The names that each local Compose project has had on any host.",
+        "The name of a stopped container on another host may resolve to another project.",
+        None;
     RESPONDERS, "responders.json", File, BackedUp,
         "The nodes that have replied to a probe.",
         "A silent node counts as one that has never replied.",
@@ -124,7 +128,7 @@ state_files! {
         "The agent does not start with a corrupt file. Run `overlay cluster join` again.",
         None;
     GOSSIP, "gossip.json", Gossip, BackedUp,
-        "The records that this node publishes and its last 256 updates, one line per change.",
+        "The records that this node publishes, its last 256 updates and its freed addresses, one line per change.",
         "The endpoints that still have a device are recovered from the peers, or else from the kernel's \
          tables.",
         None;
@@ -140,6 +144,10 @@ state_files! {
         "The networks and endpoints created for the Docker engine.",
         "No container starts in an existing network on this host. `status` names each such network \
          (`state_lost`).",
+        None;
+    DOCKER_PROJECTS, "docker-projects.json", Docker, Unsynced,
+        "The engine's Compose projects with their stopped containers, for the agent's DNS zone.",
+        "The driver writes it again.",
         None;
     SWARM_NODE, "swarm.json", Plugin, Single,
         "The identity of the swarm node.",

@@ -295,7 +295,7 @@ problem_codes! {
         "a state file and its backup were both missing, corrupt or outdated",
         "restore the file from a backup of the state directory, and restart the agent";
     TaskFailed, "task_failed", Degraded,
-        "a background task of the agent has failed within the last minute, and was restarted",
+        "a background task of the agent has failed within the last minute, or one of the Docker driver keeps failing",
         "see the agent's log for the cause; restart the agent if it lasts";
     ForeignGossip, "foreign_gossip", Note,
         "an unknown host sends gossip with a key that this node does not have",
@@ -303,4 +303,16 @@ problem_codes! {
     NodeLeft, "node_left", Degraded,
         "the agent still runs after `overlay cluster leave`",
         "stop the agent, or restart it to join again";
+    RestrictionIgnored, "restriction_ignored", Degraded,
+        "an option or a `DOCKER-USER` rule would restrict traffic on Docker's own networks, and does not on ours",
+        "add the equivalent that `status` names, or remove the restriction";
+    OptionIgnored, "option_ignored", Note,
+        "Docker was asked for something that has no effect on our networks, and costs no protection",
+        "remove it, or use the equivalent that `status` names";
+    NetworkShared, "network_shared", Note,
+        "several Compose projects are in one network, and have the same subnet or the same names",
+        "give each project its own subnet and its own `network` in `driver_opts`";
+    ContainerStopped, "container_stopped", Note,
+        "Docker has given up restarting a container of our networks",
+        "remove the cause, and run `docker start`";
 }

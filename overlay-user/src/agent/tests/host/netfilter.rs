@@ -76,6 +76,10 @@ impl Netfilter for FakeHost {
         true
     }
 
+    fn docker_user(&self) -> Option<overlay_model::problem::Problem> {
+        None
+    }
+
     fn reserve(&self) -> Reserve {
         |_, at| if at.port() < 1024 { Err(Errno::ACCESS) } else { Ok(None) }
     }

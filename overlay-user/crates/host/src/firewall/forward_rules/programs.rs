@@ -5,21 +5,31 @@ use std::{
     io,
     process::{Command, Stdio},
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
         mpsc::{Receiver, Sender, channel},
     },
     thread,
 };
 
+use ipnet::IpNet;
+use overlay_model::problem::Problem;
+
 use super::{ForwardRules, firewalld, legacy};
-use crate::firewall::{OtherFirewall, Rules};
+use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation};
+
+/// The devices that need accept rules, and their subnets.
+struct Request {
+    devices: BTreeSet<String>,
+    subnets: Vec<IpNet>,
+}
 
 /// Keeps the accept rules in iptables-legacy and firewalld.
 #[derive(Debug, Default)]
 pub struct FirewallPrograms {
-    thread: Option<Sender<BTreeSet<String>>>,
+    thread: Option<Sender<Request>>,
     has_failed: Arc<AtomicBool>,
+    docker_user: Arc<Mutex<Option<Problem>>>,
 }
 
 impl FirewallPrograms {
@@ -31,13 +41,23 @@ impl FirewallPrograms {
         }
         let thread = self.thread.get_or_insert_with(|| {
             let (sender, receiver) = channel();
-            let has_failed = Arc::clone(&self.has_failed);
-            thread::spawn(move || serve(&receiver, &has_failed));
+            let (has_failed, docker_user) = (Arc::clone(&self.has_failed), Arc::clone(&self.docker_user));
+            thread::spawn(move || serve(&receiver, &has_failed, &docker_user));
             sender
         });
-        if thread.send(devices.into_iter().map(str::to_owned).collect()).is_err() {
+        let interfaces = rules.interfaces.iter().filter(|iface| devices.contains(&iface.device.as_str()));
+        let subnets = interfaces.flat_map(|iface| iface.subnets.clone()).collect();
+        if thread
+            .send(Request { devices: devices.into_iter().map(str::to_owned).collect(), subnets })
+            .is_err()
+        {
             self.thread = None;
         }
+    }
+
+    /// A rule in `DOCKER-USER` that missed our networks at the last sync.
+    pub fn docker_user(&self) -> Option<Problem> {
+        self.docker_user.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether a firewall has our rules for `ForwardRules::LikeDocker`, so that only the administrator's drop such traffic.
@@ -52,10 +72,10 @@ impl FirewallPrograms {
     }
 }
 
-fn serve(requests: &Receiver<BTreeSet<String>>, has_failed: &AtomicBool) {
-    let (mut previous, mut last_error) = (BTreeSet::new(), None);
+fn serve(requests: &Receiver<Request>, has_failed: &AtomicBool, found: &Mutex<Option<Problem>>) {
+    let (mut previous, mut last_error, mut checked) = (BTreeSet::new(), None, None);
     while let Ok(first) = requests.recv() {
-        let devices = requests.try_iter().last().unwrap_or(first);
+        let Request { devices, subnets } = requests.try_iter().last().unwrap_or(first);
         let names: Vec<&str> = devices.iter().map(String::as_str).collect();
         let result = legacy::sync(&names).and(firewalld::sync(&devices, &previous));
         let error = result.err().map(|error| error.to_string());
@@ -63,7 +83,13 @@ fn serve(requests: &Receiver<BTreeSet<String>>, has_failed: &AtomicBool) {
             tracing::warn!(error, "cannot update the accept rules in the host's firewall");
         }
         has_failed.store(error.is_some(), Ordering::Relaxed);
-        (previous, last_error) = (devices, error);
+        // iptables-legacy has no generation.
+        let current = generation().ok().flatten();
+        if checked != current || Legacy::BOTH.into_iter().any(Legacy::has_filter) {
+            let problem = docker_user::check(&subnets);
+            *found.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        }
+        (previous, last_error, checked) = (devices, error, current);
     }
 }
 

@@ -1,0 +1,46 @@
+//! Saves the names of the local Compose projects. The Docker driver lists the stopped containers in a file.
+
+use std::path::Path;
+
+use overlay_model::{
+    paths::state::{DOCKER_PROJECTS, PROJECT_NAMES},
+    projects::{Projects, merge},
+    tables::state::State,
+};
+use overlay_util::state_file::{StateFile, read_bytes};
+
+pub(super) struct SavedProjects {
+    file: StateFile,
+    dockers_file: StateFile,
+    dockers: Projects,
+    pub(super) all: Projects,
+}
+
+impl SavedProjects {
+    pub(super) fn open(state_dir: &Path) -> Self {
+        let file = PROJECT_NAMES.at(state_dir);
+        let all = file.read(parse).ok().flatten().unwrap_or_default();
+        Self { file, dockers_file: DOCKER_PROJECTS.at(state_dir), dockers: Projects::new(), all }
+    }
+
+    /// Reads the driver's file, and returns whether it has changed.
+    pub(super) fn read_dockers(&mut self) -> bool {
+        let text = read_bytes(self.dockers_file.path()).ok().flatten().unwrap_or_default();
+        std::mem::replace(&mut self.dockers, parse(&text).unwrap_or_default()) != self.dockers
+    }
+
+    pub(super) fn update(&mut self, state: &State) {
+        let Some(cluster) = state.cluster() else { return };
+        let all = merge(self.dockers.clone(), cluster, state.node_name(), &self.all);
+        if all != self.all
+            && let Err(error) = self.file.write(&serde_json::to_vec(&all).unwrap_or_default())
+        {
+            tracing::warn!(%error, "cannot save the names of the Compose projects");
+        }
+        self.all = all;
+    }
+}
+
+fn parse(text: &[u8]) -> Option<Projects> {
+    serde_json::from_slice(text).ok()
+}
