@@ -22,7 +22,7 @@ pub(super) async fn run(engine: Kubernetes, server: Server) {
         let Some(desired) = needed_patch(&engine.view()) else {
             engine.view().announce_error = None;
             backoff = Backoff::new();
-            changes.next().await;
+            changes.settled().await;
             continue;
         };
         let failed = patch(&server, &name, desired).await.err();

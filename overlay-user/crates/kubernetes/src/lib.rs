@@ -40,7 +40,10 @@ use overlay_util::{
     state_file::{Loaded, StateFile},
     tasks::Tasks,
 };
-use tokio::{sync::watch::Sender, time::timeout};
+use tokio::{
+    sync::watch::Sender,
+    time::{sleep, timeout},
+};
 
 pub use self::{
     announce::leave,
@@ -63,6 +66,8 @@ pub const SERVER_FILE: &str = "api-server";
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new pod waits for its rules to become known; less than the plugin waits for the agent.
 const RULES_TIMEOUT: Duration = Duration::from_secs(8);
+/// The delay of `Changes::settled`.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 
 /// A handle to the engine.
 #[derive(Clone)]
@@ -83,6 +88,13 @@ impl Changes {
     pub async fn next(&mut self) {
         // The engine's tasks keep the sender for as long as the runtime lives.
         let _open = self.0.changed().await;
+    }
+
+    /// Like `next`, for work that reads all objects. It holds the view's lock, so the agent must get the change first.
+    async fn settled(&mut self) {
+        self.next().await;
+        sleep(SETTLE_TIME).await;
+        self.0.mark_unchanged();
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) struct Warning {
 pub(super) async fn run(engine: Kubernetes, server: Server) {
     let (mut changes, mut written) = (engine.changes(), BTreeSet::new());
     loop {
-        let _unchanged = timeout(CHECK_INTERVAL, changes.next()).await;
+        let _unchanged = timeout(CHECK_INTERVAL, changes.settled()).await;
         let period = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / PERIOD;
         written.retain(|(written_in, _)| *written_in == period);
         let (warnings, mut backoff) = (warnings(&engine.view()), Backoff::new());

@@ -197,9 +197,13 @@ impl State {
             Event::Endpoints(changes) => self.apply_endpoint_changes(changes),
             Event::Services(changes) => {
                 if let Some(cluster) = &mut self.cluster {
+                    let only_updates =
+                        changes.iter().all(|(id, now)| now.is_some() && cluster.services.contains_key(id));
                     cluster.apply_service_changes(&changes);
+                    if !only_updates {
+                        self.update_service_networks();
+                    }
                 }
-                self.update_service_networks();
             }
             Event::Policies(changes) => self.apply_policy_changes(changes),
             Event::Pods(changes) => self.apply_pod_changes(changes),
