@@ -86,6 +86,11 @@ fn only_its_own_programs_revive_a_dead_node() -> Result<()> {
 
 #[test]
 fn a_new_token_brings_back_a_node_that_has_missed_a_key_rotation() -> Result<()> {
+    // The agent gets the token at its start, or else while it runs.
+    [true, false].into_iter().skip(usize::from(!full())).try_for_each(miss_a_rotation)
+}
+
+fn miss_a_rotation(restarts: bool) -> Result<()> {
     let mut fleet = site("missed");
     let (file, old) =
         (fleet.lab.hosts[0].config().with_file_name("token"), fleet.lab.hosts[0].cli("cluster token")?);
@@ -103,7 +108,13 @@ fn a_new_token_brings_back_a_node_that_has_missed_a_key_rotation() -> Result<()>
     wait_for("the key is reported", TIMEOUT, || {
         fleet.status(0).problems.iter().any(|problem| problem.code == "wrong_key")
     });
-    fleet.lab.hosts[1].cli(&join)?;
+    if restarts {
+        let first = fleet.lab.hosts[1].join.replace(fs::read_to_string(&file)?.trim().to_owned());
+        fleet.lab.hosts[1].restart_agent()?;
+        fleet.lab.hosts[1].join = first;
+    } else {
+        fleet.lab.hosts[1].cli(&join)?;
+    }
     wait_reaches(&fleet, "web", "db");
     // Its command line still has the old token.
     fleet.lab.hosts[1].restart_agent()?;

@@ -41,7 +41,7 @@ fn no_deleted_policy_returns_with_a_node_that_was_away() -> Result<()> {
 
 #[test]
 fn a_network_stays_that_the_other_side_of_a_partition_uses() -> Result<()> {
-    let mut fleet = fleet("in-use", ROUTED, &[]);
+    let mut fleet = fleet("inuse", ROUTED, &[]);
     set_link(&fleet, 1, "down");
     for (number, name) in [(1, "web"), (2, "db")] {
         fleet.lab.declare_container(1, BLUE, name, &[v4(number).into(), v6(number).into()])?;
