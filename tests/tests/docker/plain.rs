@@ -1,9 +1,12 @@
 //! Compose and podman on plain hosts: names, selectors, labels, and the commands of the manual.
 
 mod application;
+mod bridge;
 mod manual;
+mod outages;
 mod podman;
 mod readme;
+mod requests;
 mod resolvers;
 
 use std::{env, fs, net::Ipv4Addr, path::Path};
@@ -15,10 +18,14 @@ use overlay_lab::{
 };
 use overlay_tests::dns::Upstream;
 
-use crate::{cli::binary, scenario::current_engine, standalone::Standalone};
+use crate::{
+    cli::{binary, is_ours},
+    scenario::current_engine,
+    standalone::Standalone,
+};
 
-/// The hosts' resolver.
-const RESOLVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 53);
+/// The resolver of the hosts and of their engines.
+const RESOLVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 /// The root directory of all containers.
 const ROOT: &str = "/var/lib/app";
 /// Gives a host its commands, its resolver, and the images `nginx` and `redis`.
@@ -58,7 +65,6 @@ impl ComposeLab {
 
     fn on(hosts: Standalone, name: &str) -> Result<Self> {
         let router = &hosts.lab.underlay.netns;
-        router.ip(&format!("address add {RESOLVER}/32 dev lo"))?;
         let upstream = Upstream::start(router, RESOLVER.into(), &hosts.lab.engine(0)?.path("/run"))?;
         let site = Self { upstream, hosts, name: format!("ovd-{name}") };
         let programs = ["/usr/sbin/nginx", "/usr/bin/redis-check-rdb", "/usr/bin/getent"].map(Path::new);
@@ -94,12 +100,53 @@ impl ComposeLab {
         self.sh(1, &format!("podman run -d --cgroup-parent /{} {flags} --rootfs {ROOT} {command}", self.name))
     }
 
+    /// Removes all containers and networks.
+    fn clear(&self) -> Result<()> {
+        for host in [0, 1] {
+            self.sh(host, "docker ps -aq | xargs -r docker rm -f; docker network prune -f")?;
+        }
+        let delete =
+            "overlay network list | awk '$2 ~ /^[0-9]+$/ { print $1 }' | xargs -rn1 overlay network delete";
+        until("the networks are deleted", CONVERGE_TIMEOUT, || self.sh(0, delete))?;
+        self.prints(1, "overlay network list -o json", "[]")
+    }
+
+    /// What an external client gets from a port of a host.
+    fn fetch(&self, host: usize, port: u16) -> Result<String> {
+        let url = format!("http://{}:{port}", self.engine(host)?.address);
+        self.hosts.lab.underlay.netns.run(&["timeout", "2", "busybox", "wget", "-qO-", &url])
+    }
+
+    /// Waits until a host's status has a text.
+    fn reports(&self, host: usize, text: &str) -> Result<()> {
+        self.prints(host, "overlay status -o json | sed -n '1,/\"programs\"/p' | tr -s '\\n ' ' '", text)
+    }
+
     /// Gives both hosts a Compose file.
     fn write_compose(&self, text: &str) -> Result<()> {
         [0, 1]
             .into_iter()
             .try_for_each(|host| Ok(fs::write(self.engine(host)?.path("/run/work/compose.yaml"), text)?))
     }
+}
+
+/// A named part of a test.
+type Case = (&'static str, fn(&ComposeLab) -> Result<()>);
+
+/// Runs all cases in one lab, also after a failure. `OVERLAY_TEST_CASES` selects some.
+fn run_cases(name: &str, cases: &[Case]) -> Result<()> {
+    if !is_ours(&format!("plain::{name}")) {
+        return Ok(());
+    }
+    let (site, mut failures) = (ComposeLab::up(name)?, Vec::new());
+    let is_selected =
+        |name| env::var("OVERLAY_TEST_CASES").map_or(true, |names| names.split(',').any(|it| it == name));
+    for (name, case) in cases.iter().filter(|(name, _)| is_selected(*name)) {
+        failures.extend(case(&site).err().map(|error| format!("{name}: {error:#}")));
+        site.clear()?;
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 /// What each script starts with.

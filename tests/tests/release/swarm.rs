@@ -213,6 +213,19 @@ fn an_unfit_node_stays_unchanged_and_a_second_run_completes() -> Result<()> {
 }
 
 #[test]
+fn a_setting_that_stops_the_agent_is_undone() -> Result<()> {
+    let lab = DockerLab::up(&options("undo", 1)?)?;
+    let (_registries, manager) = (registries(&lab, false)?, lab.manager()?);
+    sh(manager, &swarm_command("install")?)?;
+    for setting in ["CONFIG=metrics.listen=192.0.2.1:9641", "ENCRYPTED=maybe"] {
+        let upgraded = sh(manager, &swarm_command(&format!("upgrade --set {setting}"))?);
+        manager.run(&[CLI, "node", "list"]).context(setting)?;
+        refused(upgraded, &["earlier version and settings are restored"])?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_second_command_cannot_break_the_service_for_later_nodes() -> Result<()> {
     let lab = DockerLab::up(&options("again", 1)?)?;
     let (_registries, manager) = (registries(&lab, true)?, lab.manager()?);

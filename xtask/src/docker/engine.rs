@@ -1,11 +1,11 @@
 //! A current Docker engine from Debian's next release, unpacked below `target/docker`, never installed.
 
 use std::{
-    fs,
+    env, fs,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use overlay_lab::remove_dir;
 
 use crate::{debian::Apt, project, ui::Progress};
@@ -22,8 +22,16 @@ const PROGRAMS: [&str; 5] = [
     "usr/sbin/dockerd",
 ];
 
-/// Returns the directory of the engine's programs. Downloads them if needed.
+/// Returns the directory of the engine's programs. Downloads them, unless `OVERLAY_ENGINE_DIR` names one.
 pub(crate) fn engine() -> Result<PathBuf> {
+    if let Some(dir) = env::var_os("OVERLAY_ENGINE_DIR").map(PathBuf::from) {
+        ensure!(
+            dir.join("dockerd").is_file(),
+            "{} has no dockerd; correct OVERLAY_ENGINE_DIR",
+            dir.display()
+        );
+        return Ok(dir.canonicalize()?);
+    }
     let dir = project::target_dir().join("docker/engine");
     if dir.is_dir() {
         return Ok(dir);

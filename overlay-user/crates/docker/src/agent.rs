@@ -1,14 +1,17 @@
 //! The driver's client for the agent API.
 
+#[cfg(test)]
+mod tests;
+
 use std::{future::Future, net::IpAddr, time::Duration};
 
 use ipnet::IpNet;
 use overlay_api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
-        EndpointAdd, EndpointInfo, EndpointLabels, Lease, Leased, NetworkCreate, NetworkHold, NetworkInfo,
-        NetworkLabel, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish, PublishedCreate,
-        PublishedInfo, ServiceInfo, ServicePut,
+        EndpointAdd, EndpointInfo, EndpointLabels, LabelledEndpoint, Lease, Leased, NetworkCreate,
+        NetworkHold, NetworkInfo, NetworkLabel, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish,
+        PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
 };
 use tokio::time::{Instant, sleep};
@@ -46,7 +49,12 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     /// All endpoints.
     fn endpoints(&self) -> impl Future<Output = Result<Vec<EndpointInfo>, AgentError>> + Send;
     /// Leases an address from a network's subnet for an endpoint that will be created.
-    fn lease(&self, network: &str, subnet: IpNet) -> impl Future<Output = Result<IpAddr, AgentError>> + Send;
+    fn lease(
+        &self,
+        network: &str,
+        subnet: IpNet,
+        container: Option<&str>,
+    ) -> impl Future<Output = Result<IpAddr, AgentError>> + Send;
     /// Creates a network.
     fn create_network(
         &self,
@@ -65,6 +73,8 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     ) -> impl Future<Output = Result<EndpointInfo, AgentError>> + Send;
     /// Sets the host ports published for an endpoint, once its egress is ready.
     fn publish(&self, id: &str, ports: &PortsPublish) -> impl Future<Output = Result<(), AgentError>> + Send;
+    /// Whether an endpoint has host ports.
+    fn has_ports(&self, id: &str) -> impl Future<Output = Result<bool, AgentError>> + Send;
     /// Sets the name of an endpoint's container.
     fn name_endpoint(
         &self,
@@ -220,8 +230,14 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
         self.call_once(|client| async move { client.get("/v1/endpoints").await }).await
     }
 
-    async fn lease(&self, network: &str, subnet: IpNet) -> Result<IpAddr, AgentError> {
-        let path = &format!("{}/leases", network_path(network));
+    async fn lease(
+        &self,
+        network: &str,
+        subnet: IpNet,
+        container: Option<&str>,
+    ) -> Result<IpAddr, AgentError> {
+        let query = container.map(|name| format!("?container={}", segment(name))).unwrap_or_default();
+        let path = &format!("{}/leases{query}", network_path(network));
         let lease = &Lease { subnet: subnet.to_string() };
         let leased: Leased =
             self.call(|client| async move { client.post(path, lease, &[], BLOCKING_TIMEOUT).await }).await?;
@@ -261,6 +277,11 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
         self.call(|client| async move { client.post(path, ports, &[], BLOCKING_TIMEOUT).await })
             .await
             .map(|_: EndpointInfo| ())
+    }
+
+    async fn has_ports(&self, id: &str) -> Result<bool, AgentError> {
+        let found = self.call_once(|client| async move { client.get(&endpoint_path(id)).await }).await;
+        found.map(|endpoint: LabelledEndpoint| !endpoint.ports.is_empty())
     }
 
     async fn name_endpoint(&self, id: &str, labels: &EndpointLabels) -> Result<(), AgentError> {
@@ -343,48 +364,5 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
 
     async fn delete_endpoint(&self, id: &str) -> Result<(), AgentError> {
         self.call_once(|client| async move { client.delete(&endpoint_path(id)).await }).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _},
-        net::UnixListener,
-    };
-
-    use super::*;
-
-    /// A mock agent that waits as long as an engine does, then returns this response to any request.
-    fn slow(response: String) -> (tempfile::TempDir, AgentClient<()>) {
-        let dir = tempfile::tempdir().expect("a directory");
-        let socket = dir.path().join("overlay.sock");
-        let listener = UnixListener::bind(&socket).expect("bound");
-        tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.expect("accepted");
-            let _request = stream.read(&mut [0; 4096]).await.expect("read");
-            sleep(CALL_TIMEOUT).await;
-            let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", response.len());
-            stream.write_all(format!("{head}{response}").as_bytes()).await.expect("written");
-        });
-        (dir, AgentClient::new(Client::new(socket), Duration::ZERO, ()))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_agent_is_waited_for_as_long_as_an_engine_waits() {
-        const BLUE: &str =
-            r#"{"name":"blue","vni":42,"subnets":["10.1.0.0/24"],"mtu":1450,"encrypted":false}"#;
-        let (_dir, agent) = slow(BLUE.to_owned());
-        let create = NetworkCreate { name: "blue".to_owned(), ..NetworkCreate::default() };
-        assert_eq!(agent.create_network(&create).await.expect("made").vni, 42);
-        let (_dir, agent) = slow(BLUE.to_owned());
-        assert_eq!(agent.network("blue").await.expect("there").vni, 42);
-        let (_dir, agent) = slow(format!("[{BLUE}]"));
-        assert_eq!(agent.networks().await.expect("listed").len(), 1);
-        let (_dir, agent) = slow(r#"{"ip":"10.1.0.7"}"#.to_owned());
-        let subnet = "10.1.0.0/24".parse().expect("a subnet");
-        assert_eq!(agent.lease("blue", subnet).await.expect("leased"), IpAddr::from([10, 1, 0, 7]));
-        let (_dir, agent) = slow("[]".to_owned());
-        assert!(agent.endpoints().await.is_err(), "the control: no engine waits for it");
     }
 }

@@ -5,6 +5,7 @@
 
 mod endpoint;
 mod engine_state;
+mod guard;
 mod network;
 mod ports;
 mod problems;
@@ -15,24 +16,27 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
+    path::PathBuf,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use ipnet::IpNet;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::network::network_of;
 use self::{engine_state::BuiltinVnis, problems::Problems};
 use super::{
     agent::{AgentApi, AgentError},
+    engine::Dockerd,
+    snapshot::{Part, Snapshot},
     store::{Content, PendingDelete, Store},
     wire::Capabilities,
 };
 
-/// Interval between retries of failed deletions.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Name prefix of the devices that are handed to an engine.
 pub(super) const DEVICE_PREFIX: &str = "oc";
 /// The scope of the driver's networks.
@@ -75,10 +79,12 @@ pub(super) struct Driver<A> {
     pool_names: Mutex<BTreeMap<IpNet, String>>,
     /// The swarm's data path address on this host.
     data_path: Mutex<Option<IpAddr>>,
-    /// Signalled when there are new names or problems to report.
-    changed: Notify,
-    /// Signalled when a request fails because the agent is unavailable.
-    outage: Notify,
+    /// The number of requests that have failed because the agent was unavailable.
+    outages: AtomicU64,
+    pub(super) engine: Dockerd,
+    pub(super) snapshot: Snapshot,
+    /// Set when the problems may have changed.
+    pub(super) findings: Part<()>,
 }
 
 impl<A: AgentApi> Driver<A> {
@@ -102,8 +108,10 @@ impl<A: AgentApi> Driver<A> {
             running: Mutex::default(),
             pool_names: Mutex::default(),
             data_path: Mutex::default(),
-            changed: Notify::new(),
-            outage: Notify::new(),
+            outages: AtomicU64::new(0),
+            engine: Dockerd::default(),
+            snapshot: Snapshot::default(),
+            findings: Part::default(),
         }
     }
 
@@ -128,21 +136,20 @@ impl<A: AgentApi> Driver<A> {
         self.scope
     }
 
-    /// Waits until there are new names or problems to report.
-    pub(super) async fn changed(&self) {
-        self.changed.notified().await;
+    pub(super) fn state_dir(&self) -> PathBuf {
+        self.lock().dir().to_owned()
     }
 
     /// Records that the engine got this error.
     pub(super) fn record_error(&self, error: &DriverError) {
         if matches!(error, DriverError::Unavailable(_)) {
-            self.outage.notify_one();
+            self.outages.fetch_add(1, Ordering::Relaxed);
+            self.snapshot.host_events.touch();
         }
     }
 
-    /// Waits until a request has failed because the agent was unavailable.
-    pub(super) async fn outage(&self) {
-        self.outage.notified().await;
+    pub(super) fn outages(&self) -> u64 {
+        self.outages.load(Ordering::Relaxed)
     }
 
     /// The driver's capabilities.
@@ -158,8 +165,10 @@ impl<A: AgentApi> Driver<A> {
     /// Clears the state after the engine has left its swarm. Networks are kept: the engine may still have them and will
     /// not create them again.
     pub(super) fn forget(&self) {
-        let networks = self.read(|content| content.networks.clone());
-        if let Err(error) = self.update(|content| *content = Content { networks, ..Content::default() }) {
+        let Content { networks, images, .. } = self.read(Content::clone);
+        if let Err(error) =
+            self.update(|content| *content = Content { networks, images, ..Content::default() })
+        {
             tracing::warn!("{error}");
         }
     }
@@ -171,15 +180,7 @@ impl<A: AgentApi> Driver<A> {
         }
     }
 
-    /// Retries failed deletions forever.
-    pub(super) async fn retry_deletes(&self) {
-        loop {
-            tokio::time::sleep(RETRY_INTERVAL).await;
-            self.delete_pending().await;
-        }
-    }
-
-    async fn delete_pending(&self) {
+    pub(super) async fn delete_pending(&self) {
         for pending in self.read(|content| content.pending_deletes.clone()) {
             let result = match &pending {
                 PendingDelete::Endpoint(id) => self.agent.delete_endpoint(id).await,

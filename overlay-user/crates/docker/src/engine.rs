@@ -1,9 +1,11 @@
-//! The client for the local Docker engine's API. Never used from inside a driver call.
+//! The client for the local Docker engine's API. The engine holds locks during a driver call, and then serves only lists.
 
 mod allocator;
 mod containers;
+mod daemon;
+mod inspect;
 mod membership;
-mod mesh;
+mod networks;
 mod plugins;
 mod specs;
 mod swarm;
@@ -11,7 +13,7 @@ mod tasks;
 mod updates;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     ffi::OsString,
     fs, io,
     os::unix::{
@@ -20,27 +22,28 @@ use std::{
     },
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::UNIX_EPOCH,
 };
 
-use bollard::{API_DEFAULT_VERSION, Docker, query_parameters::EventsOptions};
+use bollard::{API_DEFAULT_VERSION, Docker, models::EventMessageTypeEnum, query_parameters::EventsOptions};
 use futures_util::{Stream, StreamExt as _};
 use overlay_api::client::{Client, ClientError};
 use overlay_model::paths::ENGINE_FILE;
 use overlay_util::files;
 use serde::de::DeserializeOwned;
-use tokio::{sync::Notify, time::sleep};
 
 pub(super) use self::{
-    containers::{AllowIps, ContainerName, DnsSettings},
-    mesh::MeshTask,
+    containers::{AllowIps, Container},
+    daemon::DaemonConfig,
+    inspect::Settings,
+    networks::{NetworkSpec, Networks, builtin_vnis, gateway_rank},
     plugins::{ENTRYPOINT, SwarmNode},
-    specs::{NetworkSpec, ServiceSpec},
+    specs::ServiceSpec,
     swarm::{Member, Swarm},
     tasks::{MeshPort, Requested, Services, SwarmService},
     updates::Updates,
 };
-use super::{find_engine, options::DOCKER_VNIS};
+use super::find_engine;
 
 /// The events to subscribe to. This excludes `docker exec` events, of which each health check emits three.
 const EVENTS: [&str; 12] = [
@@ -57,8 +60,6 @@ const EVENTS: [&str; 12] = [
     "update",
     "remove",
 ];
-/// Delay before subscribing to the events again.
-const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// The container label that lists additional source prefixes.
 pub(super) const ALLOW_IPS_LABEL: &str = "overlay.allow-ips";
 /// Timeout for engine requests, in seconds.
@@ -71,19 +72,6 @@ pub(super) struct Secrets {
     pub(super) cluster_id: String,
     /// The manager join token.
     pub(super) manager_token: String,
-}
-
-/// The engine's networks. A worker has only those that its containers use.
-#[derive(Debug, Default)]
-pub(super) struct Networks {
-    /// Their names, by identifier.
-    pub(super) names: BTreeMap<String, String>,
-    /// The drivers of those with local scope, by identifier.
-    pub(super) local_drivers: BTreeMap<String, String>,
-    /// The names of the internal ones.
-    pub(super) internal: BTreeSet<String>,
-    /// The names of those of Docker's own overlay driver, by VNI.
-    pub(super) builtin_vnis: BTreeMap<u32, String>,
 }
 
 /// Why a request to the engine failed.
@@ -110,8 +98,6 @@ pub(super) struct Dockerd {
     data_root: Option<PathBuf>,
     /// The cached connection.
     found: Arc<Mutex<Option<Found>>>,
-    /// The cached image labels and DNS settings of the running containers.
-    inspected: Arc<Mutex<containers::Inspected>>,
     /// The cached swarm membership.
     observed: Arc<Mutex<Option<membership::Observed>>>,
 }
@@ -238,62 +224,30 @@ impl Dockerd {
 }
 
 impl Dockerd {
-    /// Streams the events for these object types that can change names or tasks.
+    /// Streams the object types of the events that can change names or tasks.
     pub(super) async fn events(
         &self,
-        types: &[&str],
-    ) -> Result<impl Stream<Item = Result<(), EngineError>> + use<>, EngineError> {
-        let filters = [("type", types), ("event", &EVENTS[..])];
+    ) -> Result<impl Stream<Item = Result<EventMessageTypeEnum, EngineError>> + use<>, EngineError> {
+        let filters = [("type", &["container", "network", "service", "node"][..]), ("event", &EVENTS[..])];
         let filters = filters.map(|(key, values)| {
             (key.to_owned(), values.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>())
         });
         let filters = HashMap::from(filters);
-        let options = EventsOptions { filters: Some(filters), ..EventsOptions::default() };
+        // The request is sent only when the stream is polled, and a listing may be faster.
+        let since = UNIX_EPOCH.elapsed().ok().map(|now| now.as_secs().to_string());
+        let options = EventsOptions { filters: Some(filters), since, ..EventsOptions::default() };
         let events = self.connect().await?.events(Some(options));
-        Ok(events.map(move |event| event.map(drop).map_err(Into::into)))
-    }
-
-    /// Signals `changed` on each event for these object types, and whenever events may have been missed. Never returns.
-    pub(super) async fn signal_events(&self, types: &[&str], changed: &Notify) {
-        loop {
-            if let Ok(events) = self.events(types).await {
-                let mut events = std::pin::pin!(events);
-                changed.notify_one();
-                while let Some(Ok(())) = events.next().await {
-                    changed.notify_one();
-                }
-            }
-            sleep(RECONNECT_DELAY).await;
-        }
+        Ok(events.map(|event| Ok(event?.typ.unwrap_or(EventMessageTypeEnum::EMPTY))))
     }
 
     /// The identifiers of all swarm networks; `None` unless this is a manager, since only managers see them all.
     pub(super) async fn swarm_networks(&self) -> Result<Option<BTreeSet<String>>, EngineError> {
         match self.swarm().await? {
             Swarm::Member(member) if member.is_manager => {
-                Ok(Some(self.networks().await?.names.into_keys().collect()))
+                Ok(Some(self.networks().await?.into_keys().collect()))
             }
             Swarm::None | Swarm::Unready(_) | Swarm::Member(_) => Ok(None),
         }
-    }
-
-    /// Lists the networks.
-    pub(super) async fn networks(&self) -> Result<Networks, EngineError> {
-        let mut networks = Networks::default();
-        for network in self.connect().await?.list_networks(None).await? {
-            let (Some(id), Some(name)) = (network.id, network.name) else { continue };
-            let options = network.options.filter(|_| network.driver.as_deref() == Some("overlay"));
-            let vnis = options.and_then(|mut options| options.remove(DOCKER_VNIS)).unwrap_or_default();
-            networks
-                .builtin_vnis
-                .extend(vnis.split(',').filter_map(|vni| Some((vni.parse().ok()?, name.clone()))));
-            networks.internal.extend((network.internal == Some(true)).then(|| name.clone()));
-            if network.scope.as_deref() == Some("local") {
-                networks.local_drivers.insert(id.clone(), network.driver.unwrap_or_default());
-            }
-            networks.names.insert(id, name);
-        }
-        Ok(networks)
     }
 }
 

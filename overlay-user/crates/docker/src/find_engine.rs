@@ -20,7 +20,7 @@ pub(super) const DEFAULT_ROOT: &str = "/var/lib/docker";
 /// The default socket.
 const DEFAULT_SOCKET: &str = "/run/docker.sock";
 /// The default PID file, rewritten on each start.
-const PID_FILE: &str = "/run/docker.pid";
+pub(super) const PID_FILE: &str = "/run/docker.pid";
 /// `SO_ACCEPTCON` and `SOCK_STREAM`, as `/proc/net/unix` prints them.
 const LISTENS: (&str, &str) = ("00010000", "0001");
 

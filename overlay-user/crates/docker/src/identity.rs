@@ -3,36 +3,85 @@
 use overlay_api::types::NetworkInfo;
 use overlay_common::dns::DOMAIN as DNS_DOMAIN;
 use overlay_model::{
-    cluster::{Identity, LabelHash, PUBLISH_LABEL, ServicePort, check_dns_name, policy::PolicyText},
+    cluster::{
+        Identity, LabelHash, MAX_NAME_LENGTH, PUBLISH_LABEL, ServicePort, check_dns_name, policy::PolicyText,
+    },
     problem::{Problem, ProblemCode},
 };
 use overlay_util::words::quoted;
 
 use super::{
-    engine::{ContainerName, DnsSettings, ServiceSpec},
-    names::shortened,
-    policy_labels::{is_audited, is_like_rule_label, read_rules},
-    publish::read_ports,
+    engine::{Container, ServiceSpec, Settings},
+    jobs::{is_audited, is_like_rule_label, read_ports, read_rules},
+    requests::ICC,
+    snapshot::HostView,
+    store::Content,
+    unenforced,
 };
 
 /// The place of one endpoint among its container's.
 pub(super) struct Place<'p> {
-    pub(super) network: &'p NetworkInfo,
+    network: &'p NetworkInfo,
     /// The gateways of all networks with DNS.
-    pub(super) gateways: Vec<&'p String>,
+    gateways: Vec<&'p String>,
     /// Docker's name for it.
-    pub(super) domain: Option<&'p String>,
+    domain: Option<&'p String>,
     /// Whether that is the container's network with the default route, or else its first.
-    pub(super) is_primary: bool,
+    is_primary: bool,
     /// Whether the container has egress through that network, and through another driver's.
-    pub(super) has_egress: bool,
-    pub(super) has_foreign_egress: bool,
+    has_egress: bool,
+    has_foreign_egress: bool,
+    /// Whether the network's containers may not reach each other.
+    is_isolating: bool,
+    aliases: &'p [String],
+    settings: &'p Settings,
+    /// The engine's own `dns`.
+    default_servers: &'p [String],
+}
+
+impl<'p> Place<'p> {
+    /// The place of the endpoint with this identifier, if everything about it is known.
+    pub(super) fn of(
+        id: &str,
+        view: &'p HostView,
+        stored: &Content,
+        ours: &'p [NetworkInfo],
+    ) -> Option<Self> {
+        let (container, own) = (view.containers.get(id)?, stored.network_of(id)?);
+        Some(Self {
+            network: ours.iter().find(|network| network.name == own.create.name)?,
+            gateways: ours
+                .iter()
+                .filter(|network| network.dns)
+                .flat_map(|network| &network.gateways)
+                .collect(),
+            domain: container.networks.get(id),
+            is_primary: unenforced::primary_endpoint(container, stored) == Some(id),
+            has_egress: own.create.egress,
+            has_foreign_egress: unenforced::has_foreign_egress(container, stored, &view.networks),
+            is_isolating: own.honoured.contains_key(ICC),
+            aliases: &container.attachment(id)?.aliases,
+            settings: container.settings.as_ref()?,
+            default_servers: &view.daemon.dns,
+        })
+    }
+
+    /// The servers that Docker asks for the container.
+    fn servers(&self) -> &[String] {
+        if self.settings.servers.is_empty() { self.default_servers } else { &self.settings.servers }
+    }
+}
+
+/// Truncates a name to the cluster's limit. A task's name ends in an ID, which is safe to cut.
+pub(super) fn shortened(name: &str) -> String {
+    name.chars().take(MAX_NAME_LENGTH).collect()
 }
 
 /// Why a container that uses this network's DNS does not get all names from it.
-pub(super) fn dns_fault(container: &ContainerName, dns: &DnsSettings, place: &Place<'_>) -> Option<Problem> {
+pub(super) fn dns_fault(container: &Container, place: &Place<'_>) -> Option<Problem> {
+    let (dns, servers) = (place.settings, place.servers());
     let is_its = |server: &&String| place.network.dns && place.network.gateways.contains(server);
-    let (gateway, first) = dns.servers.iter().find(is_its).zip(dns.servers.first())?;
+    let (gateway, first) = servers.iter().find(is_its).zip(servers.first())?;
     let (fault, fix) = if !place.gateways.contains(&first) {
         (
             format!("asks {first} first, which denies the names on other hosts"),
@@ -51,11 +100,9 @@ pub(super) fn dns_fault(container: &ContainerName, dns: &DnsSettings, place: &Pl
 }
 
 /// The identity of an endpoint, and the faults of its container's labels.
-pub(super) fn of(
-    container: &ContainerName,
-    DnsSettings { mut aliases, servers, .. }: DnsSettings,
-    place: &Place<'_>,
-) -> (Identity, Vec<Problem>) {
+pub(super) fn of(container: &Container, place: &Place<'_>) -> (Identity, Vec<Problem>) {
+    let (mut aliases, is_foreign) =
+        (place.aliases.to_vec(), |server: &&String| !place.gateways.contains(server));
     aliases.extend(Some(container.name.clone()).filter(|name| *name != shortened(name)));
     let own = container.own_labels.iter().flatten().filter(|(key, _)| !key.starts_with("overlay."));
     let mut identity = Identity {
@@ -66,7 +113,8 @@ pub(super) fn of(
             .domain
             .filter(|name| **name != place.network.name && check_dns_name(name).is_ok())
             .cloned(),
-        has_next_resolver: servers.iter().any(|server| !place.gateways.contains(&server)),
+        resolvers: place.default_servers.iter().filter(is_foreign).filter_map(|ip| ip.parse().ok()).collect(),
+        has_next_resolver: place.servers().iter().any(|server| is_foreign(&server)),
         labels: own.map(|(key, value)| LabelHash::of(&format!("{key}={value}"))).collect(),
         unready: container.is_unhealthy || container.is_waiting || container.is_one_off,
         foreign_egress: place.has_foreign_egress,
@@ -99,8 +147,9 @@ pub(super) fn of(
         }
     }
     let fitted = |rules| Identity { rules, ..identity.clone() }.fitted();
-    let identity = rules(container).and_then(fitted).unwrap_or_else(|why| {
-        let (all, audit) = (Some("any".to_owned()), is_audited(&spec(container)) == Ok(true));
+    let identity = rules(container, place).and_then(fitted).unwrap_or_else(|why| {
+        let (all, audit) =
+            (Some("any".to_owned()), !place.is_isolating && is_audited(&spec(container)) == Ok(true));
         let effect = if audit { "has rules that cannot be audited" } else { "is isolated" };
         let message = format!("container {} {effect}: {why}", quoted(&container.name));
         problems.push(Problem::new(ProblemCode::PolicyRefused, message).with_fix("change the labels"));
@@ -111,14 +160,20 @@ pub(super) fn of(
 }
 
 /// Its own labels, in the form of a Swarm service's.
-fn spec(container: &ContainerName) -> ServiceSpec {
+fn spec(container: &Container) -> ServiceSpec {
     let mut labels = container.own_labels.clone().unwrap_or_default();
     labels.retain(|key, _| key.starts_with("overlay."));
     ServiceSpec { labels, ..ServiceSpec::default() }
 }
 
-/// The rules of its labels.
-fn rules(container: &ContainerName) -> Result<Option<PolicyText>, String> {
+/// Whether its labels restrict it.
+pub(super) fn has_rules(container: &Container) -> bool {
+    let spec = spec(container);
+    spec.labels.keys().any(|key| is_like_rule_label(key)) && is_audited(&spec) != Ok(true)
+}
+
+/// The rules of its labels and of its network.
+fn rules(container: &Container, place: &Place<'_>) -> Result<Option<PolicyText>, String> {
     if container.own_labels.is_none() && container.labels.iter().any(|key| is_like_rule_label(key)) {
         return Err("its labels cannot be told from its image's; see Docker's log".to_owned());
     }
@@ -126,6 +181,13 @@ fn rules(container: &ContainerName) -> Result<Option<PolicyText>, String> {
     rules.subjects.clear();
     if let Some(compose) = &container.compose {
         rules.qualify(&compose.project);
+    }
+    if place.is_isolating {
+        if rules.audit {
+            return Err("a network with enable_icc=false cannot be audited".to_owned());
+        }
+        let own = rules.deny_from.filter(|own| own != "none").map(|own| own + ", ").unwrap_or_default();
+        rules.deny_from = Some(format!("{own}network:{}", place.network.name));
     }
     Ok(rules.has_rules().then_some(rules))
 }
@@ -137,7 +199,7 @@ fn ports(label: &str) -> Result<Vec<ServicePort>, String> {
 }
 
 /// Reports a label for a policy or a published port.
-fn ignored(container: &ContainerName, key: &str, why: &str, fix: &str) -> Option<Problem> {
+fn ignored(container: &Container, key: &str, why: &str, fix: &str) -> Option<Problem> {
     let code = if key == PUBLISH_LABEL { ProblemCode::PublishRefused } else { ProblemCode::PolicyRefused };
     let message =
         format!("label {} of container {} has no effect: {why}", quoted(key), quoted(&container.name));
@@ -153,11 +215,11 @@ mod tests {
     #[test]
     fn a_policy_label_is_a_rule_in_a_new_network_and_reported_in_an_older_one() {
         let key = "overlay.allow-from".to_owned();
-        let container = ContainerName {
+        let container = Container {
             name: "db".to_owned(),
             labels: [key.clone()].into(),
             own_labels: Some([(key, "none".to_owned())].into()),
-            ..ContainerName::default()
+            ..Container::default()
         };
         for is_new in [true, false] {
             let network = json!({
@@ -172,8 +234,12 @@ mod tests {
                 is_primary: true,
                 has_egress: false,
                 has_foreign_egress: false,
+                is_isolating: false,
+                aliases: &[],
+                settings: &Settings::default(),
+                default_servers: &[],
             };
-            let (identity, problems) = of(&container, DnsSettings::default(), &place);
+            let (identity, problems) = of(&container, &place);
             assert_eq!((identity.rules.is_some(), problems.is_empty()), (is_new, is_new), "{problems:?}");
         }
     }

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     agent::{AgentApi, AgentError},
     driver::{Driver, DriverError, Scope, driver_error},
+    identity::shortened,
     store::Network,
     subnets::{free_subnet, unique_local},
 };
@@ -32,6 +33,8 @@ const TYPE: (&str, &str) = ("RequestAddressType", "com.docker.network.gateway");
 /// An option that the swarm allocator sets on every address request and libnetwork never does (swarmkit
 /// `setIPAMSerialAlloc`).
 const ALLOCATOR: &str = "com.docker.network.ipam.serial";
+/// The option in which Docker 29 names the container.
+const CONTAINER: &str = "com.docker.network.endpoint.name";
 /// Maximum number of leases to try when looking for a free address.
 const MAX_ATTEMPTS: usize = 1024;
 /// Minimum number of random bits in an IPv6 address: a million addresses then collide once in four thousand times.
@@ -213,7 +216,9 @@ impl<A: AgentApi> Driver<A> {
         let ip = match (request.address.as_str(), is_gateway) {
             ("", true) => self.gateway_of(&id).await?,
             ("", false) if is_allocator => self.allocator_address(&id).await?,
-            ("", false) => self.free_address(&id).await?,
+            ("", false) => {
+                self.free_address(&id, request.options.get(CONTAINER).map(|name| shortened(name))).await?
+            }
             (given, _) => given
                 .parse()
                 .map_err(|_| DriverError::Refused(format!("{} is not a valid address", quoted(given))))?,
@@ -268,10 +273,10 @@ impl<A: AgentApi> Driver<A> {
         {
             return self.unallocated_address(*pool, *range).await;
         }
-        self.free_address(id).await
+        self.free_address(id, None).await
     }
 
-    async fn free_address(&self, id: &PoolId) -> Result<IpAddr, DriverError> {
+    async fn free_address(&self, id: &PoolId, container: Option<String>) -> Result<IpAddr, DriverError> {
         let pool = id.range.unwrap_or(id.pool);
         match (self.scope(), pool) {
             (Scope::Cluster, _) => {
@@ -281,7 +286,8 @@ impl<A: AgentApi> Driver<A> {
                 };
                 loop {
                     // A skipped address is not leased again for a while.
-                    let ip = self.agent().lease(&name, pool).await.map_err(driver_error)?;
+                    let ip =
+                        self.agent().lease(&name, pool, container.as_deref()).await.map_err(driver_error)?;
                     let is_auxiliary =
                         |network: &Network| network.create.name == name && network.auxiliary.contains(&ip);
                     if !self.read(|content| content.networks.values().any(is_auxiliary)) {
@@ -299,7 +305,7 @@ impl<A: AgentApi> Driver<A> {
         // Any network with this subnet will do: no other host gets the same lease from it.
         let network = self.networks_with(pool).await?.into_iter().next().ok_or_else(|| exhausted(pool))?;
         for _ in 0..MAX_ATTEMPTS {
-            let ip = self.agent().lease(&network.name, pool).await;
+            let ip = self.agent().lease(&network.name, pool, None).await;
             let ip = ip.map_err(driver_error)?;
             // A skipped address is not leased again for a while.
             if range.contains(&ip) && !self.read(|content| content.allocations.has(pool, ip)) {

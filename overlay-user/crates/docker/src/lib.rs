@@ -3,6 +3,9 @@
 //!
 //! The driver owns no networks: it forwards the engine's requests to the agent's API. `wire` has the plugin protocol,
 //! `store` the driver's persistent state, and `engine` the client for the Docker API.
+//!
+//! Those requests do not tell everything, and some never arrive. So `watch` fills a `snapshot` of the engine, and the
+//! `jobs` compare the cluster with it. `runner` repeats both, and reports what keeps failing.
 
 mod address_pools;
 mod agent;
@@ -22,26 +25,22 @@ mod host;
 mod identity;
 pub mod install;
 mod ipam;
+mod jobs;
 mod key;
-mod leadership;
 mod log;
-mod lost;
-mod managers;
-mod mesh;
-mod names;
 pub mod options;
 mod plugin;
-mod policy_labels;
-mod publish;
-mod reallocate;
+mod requests;
+mod runner;
 mod saved_node;
 mod server;
-mod services;
 mod settings;
+mod snapshot;
 mod socket;
 mod store;
 pub mod subnets;
 mod unenforced;
+mod watch;
 mod wire;
 
 use std::{fs, io, path::Path};
@@ -70,7 +69,7 @@ pub async fn container_name(run_dir: &Path, id: &str) -> Option<String> {
         .await
         .ok()
         .flatten()
-        .map(|name| names::shortened(&name))
+        .map(|name| identity::shortened(&name))
 }
 
 /// Removes the driver's and the plugin's files from the state directory, and the directory itself if it is then empty.

@@ -27,7 +27,7 @@ const KNOWN: [&str; 12] = [
     "network",
 ];
 /// Docker's option for the MTU. In a swarm it is the underlay's: see `swarm::endpoint_mtu`.
-const DOCKER_MTU: &str = "com.docker.network.driver.mtu";
+pub(super) const DOCKER_MTU: &str = "com.docker.network.driver.mtu";
 /// The option of Docker's overlay driver for its VNIs, one for each subnet.
 pub(super) const DOCKER_VNIS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
@@ -202,7 +202,7 @@ fn services(key: &str, value: &str) -> Result<Vec<String>, ApiError> {
 }
 
 /// Parses a boolean as Docker's own drivers do (Go's `strconv.ParseBool`). An option without a value is true.
-fn boolean(key: &str, value: &str) -> Result<bool, ApiError> {
+pub(super) fn boolean(key: &str, value: &str) -> Result<bool, ApiError> {
     match value {
         "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

@@ -32,13 +32,11 @@ use super::{
     dirs,
     driver::{Driver, Scope},
     engine::{Dockerd, Member, Swarm},
-    find_engine,
+    find_engine, jobs,
     key::KEY_PORT,
-    leadership,
     log::Log,
-    managers, mesh, names, reallocate,
     saved_node::SavedNode,
-    server, services,
+    server,
     store::Store,
 };
 
@@ -110,16 +108,10 @@ async fn serve(
     let status = AgentStatus::new(engine.certificates(), &paths.run_dir);
     status.set("the plugin has not yet read this host's swarm state from Docker; try again in a moment");
     let agent = AgentClient::new(Client::new(socket_path(&paths.run_dir)), STARTUP_TIMEOUT, status.clone());
-    let driver = Driver::new(agent, Scope::Swarm, store);
+    let mut driver = Driver::new(agent, Scope::Swarm, store);
+    driver.engine = engine.clone();
     let driver = Arc::new(driver.encrypting_by_default(config.is_true("encryption.default")));
-    let deleting = Arc::clone(&driver);
-    tokio::spawn(async move { deleting.retry_deletes().await });
-    tokio::spawn(names::run(engine.clone(), Arc::clone(&driver)));
-    tokio::spawn(services::run(engine.clone(), Arc::clone(&driver)));
-    tokio::spawn(leadership::run(engine.clone(), Arc::clone(&driver)));
-    tokio::spawn(managers::run(engine.clone(), Arc::clone(&driver)));
-    tokio::spawn(mesh::run(engine.clone(), Arc::clone(&driver)));
-    tokio::spawn(reallocate::run(engine.clone(), Arc::clone(&driver)));
+    jobs::start(&driver);
     let mut watcher = SwarmWatcher {
         paths: paths.clone(),
         host,

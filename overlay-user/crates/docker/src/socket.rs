@@ -14,8 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{
     agent::AgentClient,
     driver::{Driver, Scope},
-    engine::Dockerd,
-    names, server,
+    jobs, server,
     store::Store,
 };
 
@@ -36,9 +35,7 @@ pub fn run(paths: &Paths, socket: &Path) -> anyhow::Result<ExitCode> {
             Arc::new(driver.named(socket.file_stem().map(|name| name.to_string_lossy().into_owned())));
         let listener =
             server::bind(socket).with_context(|| format!("cannot listen at {}", socket.display()))?;
-        let deleting = Arc::clone(&driver);
-        tokio::spawn(async move { deleting.retry_deletes().await });
-        tokio::spawn(names::run(Dockerd::default(), Arc::clone(&driver)));
+        jobs::start(&driver);
         tracing::info!(socket = %socket.display(), "the driver is listening");
         tokio::select! {
             served = server::serve(listener, driver) => served.context("the driver's socket failed")?,

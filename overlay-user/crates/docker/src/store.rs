@@ -1,18 +1,22 @@
 //! The driver's persistent state. An engine refers to objects that it created earlier, even after the driver has
 //! restarted.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+};
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
-use overlay_model::paths::state::DOCKER;
+use overlay_model::{cluster::LabelHash, paths::state::DOCKER};
 use overlay_util::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use super::address_pools::Allocations;
 
 /// A network that the engine has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Network {
     /// The request that creates it in the cluster, kept to recreate it if it disappears.
     pub(super) create: NetworkCreate,
@@ -21,6 +25,12 @@ pub(super) struct Network {
     /// The addresses of `--aux-address`, which no container gets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) auxiliary: Vec<std::net::IpAddr>,
+    /// The options of Docker's bridge that apply. Versions before 0.4.0 applied none, and their networks stay so.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) honoured: BTreeMap<String, String>,
+    /// Whether the cluster is known to isolate its starting containers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_guarded: bool,
 }
 
 impl Network {
@@ -85,6 +95,9 @@ pub(super) struct Content {
     pub(super) allocations: Allocations,
     /// The engine run that they belong to, from `find_engine::this_run`.
     pub(super) engine_run: Option<String>,
+    /// The labels of the images that containers were created from.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) images: BTreeMap<String, BTreeSet<LabelHash>>,
 }
 
 /// The state and its file.
@@ -101,6 +114,10 @@ impl Store {
         let file = DOCKER.at(state_dir);
         let content = file.read(|text| serde_json::from_slice(text).ok())?.unwrap_or_default();
         Ok(Self { file, content })
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        self.file.path().parent().unwrap_or(Path::new("/"))
     }
 
     /// The current state.
@@ -121,6 +138,10 @@ impl Store {
 }
 
 impl Content {
+    pub(super) fn network_of(&self, endpoint: &str) -> Option<&Network> {
+        self.networks.get(&self.endpoints.get(endpoint)?.network)
+    }
+
     /// Drops the allocations of an earlier engine run. An engine releases nothing when it exits, and requests all task
     /// addresses again when it starts, so each would be counted twice and never freed.
     pub(super) fn set_engine_run(&mut self, run: String) {
@@ -141,7 +162,7 @@ mod tests {
     fn state_round_trips_and_a_corrupt_file_is_moved_aside() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(dir.path()).expect("none yet");
-        let network = Network { create: NetworkCreate::default(), internal: true, auxiliary: Vec::new() };
+        let network = Network { internal: true, ..Network::default() };
         store.change(|content| _ = content.networks.insert("n1".into(), network)).expect("kept");
         let again = Store::open(dir.path()).expect("it is read");
         assert_eq!(again.content(), store.content());
@@ -155,7 +176,7 @@ mod tests {
     fn a_missing_empty_or_truncated_file_loses_no_network() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(dir.path()).expect("none yet");
-        let network = Network { create: NetworkCreate::default(), internal: true, auxiliary: Vec::new() };
+        let network = Network { internal: true, ..Network::default() };
         store.change(|content| _ = content.networks.insert("n1".into(), network)).expect("kept");
         let text = fs::read(store.file.path()).expect("read");
         for length in [None, Some(0), Some(text.len() / 2)] {

@@ -1,21 +1,24 @@
 //! Finds what a container has that policies do not act on: interfaces of other drivers, and labels meant for a service.
 
-use std::collections::BTreeSet;
-
 use overlay_model::{
     cluster::{PUBLISH_LABEL, policy::Bypass},
     problem::{Problem, ProblemCode},
 };
 use overlay_util::words::quoted;
 
-use super::{engine::ContainerName, names::shortened, policy_labels::is_like_rule_label, store::Content};
+use super::{
+    engine::{Container, Networks, gateway_rank},
+    identity::shortened,
+    jobs::is_like_rule_label,
+    store::Content,
+};
 
 /// The network to which Docker attaches a container that no other gives a gateway. The engine does not list it.
-const GATEWAY_BRIDGE: &str = "docker_gwbridge";
+pub(super) const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 
 /// A container's interfaces of other drivers. `is_ours` tells our networks by name.
 pub(super) fn bypasses(
-    container: &ContainerName,
+    container: &Container,
     stored: &Content,
     is_ours: impl Fn(&str) -> bool,
 ) -> Vec<Bypass> {
@@ -28,24 +31,31 @@ pub(super) fn bypasses(
 }
 
 /// Whether Docker gives a container its bridge, as far as that depends on our networks.
-fn has_gateway_bridge(container: &ContainerName, stored: &Content) -> bool {
-    let ours =
-        || container.networks.keys().filter_map(|id| stored.networks.get(&stored.endpoints.get(id)?.network));
+fn has_gateway_bridge(container: &Container, stored: &Content) -> bool {
+    let ours = || container.networks.keys().filter_map(|id| stored.network_of(id));
     !ours().any(|network| network.create.egress) && !ours().all(|network| network.internal)
 }
 
-/// Whether a container reaches the outside through another driver. `internal` has the names of the internal networks.
-pub(super) fn has_foreign_egress(
-    container: &ContainerName,
-    stored: &Content,
-    internal: &BTreeSet<String>,
-) -> bool {
+/// Whether a container reaches the outside through another driver.
+pub(super) fn has_foreign_egress(container: &Container, stored: &Content, networks: &Networks) -> bool {
     let mut foreign = container.networks.iter().filter(|(id, _)| !stored.endpoints.contains_key(*id));
-    foreign.any(|(_, name)| !internal.contains(name)) || has_gateway_bridge(container, stored)
+    let is_internal = |name: &String| networks.values().any(|it| it.name == *name && it.options.internal);
+    foreign.any(|(_, name)| !is_internal(name)) || has_gateway_bridge(container, stored)
+}
+
+/// The one of our endpoints that Docker prefers for a container's default route.
+pub(super) fn primary_endpoint<'c>(container: &'c Container, stored: &Content) -> Option<&'c str> {
+    let ranked = container.networks.iter().filter_map(|(id, name)| {
+        let (network, priority) =
+            (stored.network_of(id)?, container.attachment(id).map_or(0, |it| it.priority));
+        let has_ipv6 = network.subnets().any(|subnet| subnet.addr().is_ipv6());
+        Some((!network.create.egress, gateway_rank(priority, has_ipv6, name), id.as_str()))
+    });
+    ranked.min().map(|(.., id)| id)
 }
 
 /// Reports the labels that only a service can have in a swarm. The managers report those of tasks.
-pub(super) fn labels(container: &ContainerName) -> impl Iterator<Item = Problem> {
+pub(super) fn labels(container: &Container) -> impl Iterator<Item = Problem> {
     let name = &container.name;
     container.labels.iter().filter(|_| container.service.is_none()).filter_map(move |key| {
         let (code, remedy) = if key == PUBLISH_LABEL {

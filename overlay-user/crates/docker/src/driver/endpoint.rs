@@ -11,6 +11,7 @@ use overlay_util::words::quoted;
 use super::{
     super::{
         agent::{AgentApi, AgentError},
+        requests::INTERFACE_PREFIX,
         store::{Endpoint, Network, PendingDelete},
         wire::{CreateEndpoint, Created, EndpointRequest, Interface, InterfaceName, Joined, StaticRoute},
     },
@@ -55,6 +56,7 @@ impl<A: AgentApi> Driver<A> {
             hand_over: true,
             ..EndpointAdd::default()
         };
+        self.guard(&request.network_id, &network, &add).await?;
         let created = match self.add(&network, &add).await {
             Ok(created) => created,
             Err(error) => return Err(self.explain(error, &add).await),
@@ -81,7 +83,7 @@ impl<A: AgentApi> Driver<A> {
             }
             return Err(error);
         }
-        self.changed.notify_one();
+        self.snapshot.host_events.touch();
         Ok(endpoint)
     }
 
@@ -104,7 +106,7 @@ impl<A: AgentApi> Driver<A> {
 
     /// Creates an endpoint through the agent. Recreates its network if that is gone, and replaces a stale endpoint that
     /// has its address.
-    async fn add(&self, network: &Network, add: &EndpointAdd) -> DriverResult<EndpointInfo> {
+    pub(super) async fn add(&self, network: &Network, add: &EndpointAdd) -> DriverResult<EndpointInfo> {
         let why = match self.agent.add_endpoint(add).await {
             Ok(created) => return Ok(created),
             Err(AgentError::Missing(why) | AgentError::Refused(why)) => why,
@@ -152,11 +154,15 @@ impl<A: AgentApi> Driver<A> {
             ))
         })?;
         let gateway = |is_v6| network.as_ref().and_then(|network| gateway(network, &endpoint, is_v6));
+        let prefix = network.as_ref().and_then(|network| network.honoured.get(INTERFACE_PREFIX).cloned());
         Ok(Joined {
             static_routes: network.as_ref().map(|network| routes(network, &endpoint)).unwrap_or_default(),
             gateway: gateway(false).unwrap_or_default(),
             gateway_ipv6: gateway(true).unwrap_or_default(),
-            interface_name: InterfaceName { src_name: endpoint.device, dst_prefix: PREFIX.to_owned() },
+            interface_name: InterfaceName {
+                src_name: endpoint.device,
+                dst_prefix: prefix.unwrap_or_else(|| PREFIX.to_owned()),
+            },
             disable_gateway_service: network.is_some_and(|network| network.internal),
         })
     }

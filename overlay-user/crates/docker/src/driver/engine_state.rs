@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use overlay_api::types::BuiltinNetwork;
 use overlay_util::words::quoted;
 use tokio::time::{Instant, timeout};
 
@@ -17,7 +18,7 @@ use crate::{
 };
 
 /// How long a request waits for a current list of the engine's networks. An engine that is starting serves none.
-const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The VNIs that Docker's own overlay driver uses.
 pub(super) struct BuiltinVnis {
@@ -48,12 +49,21 @@ impl<A: AgentApi> Driver<A> {
         self.builtin_vnis.send_replace(Some(BuiltinVnis { listed, networks }));
     }
 
+    pub(crate) fn builtin_networks(&self) -> Vec<BuiltinNetwork> {
+        let known = self.builtin_vnis.borrow();
+        known
+            .iter()
+            .flat_map(|known| known.networks.clone())
+            .map(|(vni, name)| BuiltinNetwork { name, vni })
+            .collect()
+    }
+
     /// Refuses a VNI that a network of Docker's own overlay driver has: our programs would take its packets.
     pub(super) async fn check_vni(&self, vni: Option<u32>) -> DriverResult<()> {
         let Some(vni) = vni else { return Ok(()) };
         // That network may be only milliseconds old, so have the background task list the networks again.
         let (now, mut known) = (Instant::now(), self.builtin_vnis.subscribe());
-        self.changed.notify_one();
+        self.snapshot.host_events.touch();
         let is_current =
             |known: &Option<BuiltinVnis>| known.as_ref().is_some_and(|known| known.listed >= now);
         if timeout(LIST_TIMEOUT, known.wait_for(is_current)).await.is_err() {

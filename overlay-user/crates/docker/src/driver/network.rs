@@ -15,6 +15,7 @@ use crate::{
     agent::{AgentApi, AgentError},
     ipam::no_subnet,
     options::{Options, swarm},
+    requests::honoured,
     store::{Network, PendingDelete},
     wire::{ADDRESS_SPACE, AllocateNetwork, Allocated, CreateNetwork, ENABLE_IPV6, NetworkRequest, Pool},
 };
@@ -180,7 +181,12 @@ impl<A: AgentApi> Driver<A> {
         let auxiliary =
             request.ipv4_data.iter().chain(&request.ipv6_data).flat_map(|pool| pool.aux_addresses.values());
         let auxiliary = auxiliary.filter_map(|ip| ip.split('/').next()?.parse().ok()).collect();
-        let network = Network { create, internal: options.internal, auxiliary };
+        let is_guarded = is_new && create.policy;
+        let mut network =
+            Network { create, internal: options.internal, auxiliary, is_guarded, ..Network::default() };
+        if self.scope == Scope::Cluster {
+            network.honoured = honoured(&request.options, options.egress, ensured.container_labels);
+        }
         self.update(|content| _ = content.networks.insert(request.network_id, network))
     }
 

@@ -8,6 +8,7 @@ use overlay_util::words::quoted;
 use super::{
     super::{
         agent::AgentApi,
+        requests::HOST_BINDING,
         store::Endpoint,
         wire::{Connectivity, PortBinding},
     },
@@ -18,13 +19,21 @@ impl<A: AgentApi> Driver<A> {
     /// Publishes the ports of a starting container and waits until its egress is ready. The engine calls this even if
     /// there are no ports.
     pub(crate) async fn publish(&self, request: Connectivity) -> DriverResult<()> {
-        let endpoint = self.endpoint_of(&request).ok_or_else(|| {
+        let ports = request.options.ports.iter().map(port).collect::<DriverResult<_>>()?;
+        self.publish_ports(&request.endpoint_id, ports).await
+    }
+
+    pub(crate) async fn publish_ports(&self, id: &str, mut ports: Vec<PortPublish>) -> DriverResult<()> {
+        let endpoint = self.endpoint_of(id).ok_or_else(|| {
             DriverError::Refused(format!(
                 "endpoint {} is not known on this host; start the container again",
-                quoted(&request.endpoint_id)
+                quoted(id)
             ))
         })?;
-        let ports = request.options.ports.iter().map(port).collect::<DriverResult<_>>()?;
+        let default = self.read(|content| content.network_of(id)?.honoured.get(HOST_BINDING).cloned());
+        for port in ports.iter_mut().filter(|port| port.address.is_none()) {
+            port.address.clone_from(&default);
+        }
         self.agent
             .publish(&endpoint.id, &PortsPublish { ports, wait_for_egress: true })
             .await
@@ -33,13 +42,13 @@ impl<A: AgentApi> Driver<A> {
 
     /// Unpublishes a container's ports.
     pub(crate) async fn unpublish(&self, request: Connectivity) -> DriverResult<()> {
-        let Some(endpoint) = self.endpoint_of(&request) else { return Ok(()) };
+        let Some(endpoint) = self.endpoint_of(&request.endpoint_id) else { return Ok(()) };
         let result = self.agent.publish(&endpoint.id, &PortsPublish::default()).await;
         result.or_else(missing_is_done).map_err(driver_error)
     }
 
-    fn endpoint_of(&self, request: &Connectivity) -> Option<Endpoint> {
-        self.read(|content| content.endpoints.get(&request.endpoint_id).cloned())
+    fn endpoint_of(&self, id: &str) -> Option<Endpoint> {
+        self.read(|content| content.endpoints.get(id).cloned())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The problems that the driver reports in the agent's status.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     sync::{MutexGuard, PoisonError},
 };
@@ -17,30 +18,40 @@ use crate::agent::AgentApi;
 pub(super) struct Problems {
     /// Networks that could not be created, with the reason and its time. An engine keeps retrying them.
     refused: BTreeMap<String, (String, Instant)>,
-    /// The findings of the background tasks, each under the main code of its task.
-    found: BTreeMap<ProblemCode, Vec<Problem>>,
+    /// The findings of the jobs, by their tasks.
+    found: BTreeMap<&'static str, Vec<Problem>>,
 }
 
 impl<A: AgentApi> Driver<A> {
-    /// All problems. Forgets the refused networks that the engine no longer had when it `listed` its networks.
-    pub(crate) fn problems(&self, listed: Instant, has: impl Fn(&str) -> bool) -> Vec<Problem> {
+    /// All problems, each once, and the notes last. Forgets the refused networks that the engine no longer has.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.lock_problems();
-        problems.refused.retain(|network, (_, at)| *at >= listed || has(network));
+        if let Some(view) = self.snapshot.host.current() {
+            problems
+                .refused
+                .retain(|network, (_, at)| *at >= view.listed || view.networks.contains_key(network));
+        }
         let refused = problems.refused.iter().map(|(network, (why, _))| {
             let message = format!("Docker network {} cannot be created: {why}", quoted(network));
             let fix = format!("remove it and create it with valid options: docker network rm {network}");
             Problem::from(problem::Problem::new(ProblemCode::NetworkRefused, message).with_fix(fix))
         });
-        problems.found.values().flatten().cloned().chain(refused).collect()
+        let mut all: Vec<_> = problems.found.values().flatten().cloned().chain(refused).collect();
+        let severity = |text: &str| {
+            ProblemCode::ALL.into_iter().find(|code| code.as_str() == text).map(ProblemCode::severity)
+        };
+        all.sort_by_cached_key(|problem| (Reverse(severity(&problem.code)), problem.message.clone()));
+        all.dedup();
+        all
     }
 
-    /// Replaces the problems of the task with this main code.
-    pub(crate) fn set_problems(&self, code: ProblemCode, found: Vec<Problem>) {
+    /// Replaces the problems of a job.
+    pub(crate) fn set_problems(&self, task: &'static str, found: Vec<Problem>) {
         let mut problems = self.lock_problems();
-        let known = problems.found.entry(code).or_default();
+        let known = problems.found.entry(task).or_default();
         if *known != found {
             *known = found;
-            self.changed.notify_one();
+            self.findings.set(());
         }
     }
 
@@ -52,7 +63,7 @@ impl<A: AgentApi> Driver<A> {
             }
             Some(DriverError::Unavailable(_)) | None => self.lock_problems().refused.remove(&network),
         };
-        self.changed.notify_one();
+        self.snapshot.host_events.touch();
     }
 
     fn lock_problems(&self) -> MutexGuard<'_, Problems> {

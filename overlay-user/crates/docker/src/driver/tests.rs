@@ -4,8 +4,9 @@ mod allocator;
 mod egress;
 mod fake;
 mod parity;
+mod runner;
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path};
+use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
 use self::fake::Fake;
 use super::*;

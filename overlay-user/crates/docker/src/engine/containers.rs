@@ -1,24 +1,34 @@
-//! Lists the engine's running containers.
+//! Lists the engine's containers.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    fs,
-    sync::{MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
 
-use bollard::{Docker, models::ContainerSummary};
-use overlay_model::cluster::ComposeService;
+use bollard::{
+    models::{ContainerSummary, ContainerSummaryStateEnum},
+    query_parameters::ListContainersOptions,
+};
+use overlay_model::{
+    cluster::{ComposeService, LabelHash},
+    projects::SHORT_ID,
+};
 
-use super::{ALLOW_IPS_LABEL, Dockerd, EngineError, specs};
+use super::{
+    ALLOW_IPS_LABEL, Dockerd, EngineError,
+    inspect::{Attachment, Settings},
+    specs,
+};
 
 type Labels = BTreeMap<String, String>;
 
 /// The prefix of Compose's labels.
 const COMPOSE: &str = "com.docker.compose.";
+pub(super) const PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// A container's names and labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ContainerName {
+pub(crate) struct Container {
     /// Its ID.
     pub(crate) id: String,
     /// Its name.
@@ -45,6 +55,15 @@ pub(crate) struct ContainerName {
     pub(crate) compose: Option<ComposeService>,
     /// Whether `docker compose run` has created it.
     pub(crate) is_one_off: bool,
+    /// The ID of its image.
+    pub(crate) image: String,
+    pub(crate) has_exited: bool,
+    /// The names and IDs of its networks, also while it has no endpoints.
+    pub(crate) configured_networks: BTreeSet<String>,
+    /// Its labels, including those of its image.
+    pub(crate) all_labels: Labels,
+    /// `None` unless it runs in one of our networks, and could be inspected.
+    pub(crate) settings: Option<Arc<Settings>>,
 }
 
 /// The label `overlay.allow-ips` of a container.
@@ -56,99 +75,24 @@ pub(crate) enum AllowIps {
     Inherited,
 }
 
-/// What the list of containers lacks, and never changes.
-#[derive(Debug, Default)]
-pub(super) struct Inspected {
-    /// The labels of each image.
-    images: HashMap<String, HashMap<String, String>>,
-    /// By endpoint.
-    dns: HashMap<String, DnsSettings>,
-}
-
-/// How an endpoint's container is named, and how it resolves names.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct DnsSettings {
-    /// The names that Docker's DNS has for it besides its container's: aliases, the short ID and the hostname.
-    pub(crate) aliases: Vec<String>,
-    /// The servers of `--dns`.
-    pub(crate) servers: Vec<String>,
-    /// Whether it has the option `ndots`, with which Docker forwards no name without a dot.
-    pub(crate) has_ndots: bool,
-    /// Its search list.
-    pub(crate) domains: Vec<String>,
-}
-
 impl Dockerd {
-    /// The names of the running containers, by the engine's endpoint identifiers.
-    pub(crate) async fn containers(&self) -> Result<HashMap<String, ContainerName>, EngineError> {
-        let docker = self.connect().await?;
-        let (mut endpoints, containers) = (HashMap::new(), docker.list_containers(None).await?);
-        let images: BTreeSet<_> =
-            containers.iter().filter_map(|container| container.image_id.clone()).collect();
-        for container in containers {
-            let inherited = match (&container.image_id, &container.labels) {
-                (Some(image), Some(labels)) if !labels.is_empty() => self.image_labels(&docker, image).await,
-                _ => Some(HashMap::new()),
-            };
-            let named = ContainerName::of(container, inherited.as_ref());
-            endpoints.extend(named.networks.keys().map(|id| (id.clone(), named.clone())));
-        }
-        let mut inspected = self.inspected();
-        inspected.images.retain(|image, _| images.contains(image));
-        inspected.dns.retain(|endpoint, _| endpoints.contains_key(endpoint));
-        Ok(endpoints)
+    /// The containers in these states; without any, those that run.
+    pub(crate) async fn containers(&self, states: &[&str]) -> Result<Vec<Container>, EngineError> {
+        let filters = [("status".to_owned(), states.iter().map(|state| (*state).to_owned()).collect())];
+        let options =
+            ListContainersOptions { all: true, filters: Some(filters.into()), ..Default::default() };
+        let listed = self.connect().await?.list_containers((!states.is_empty()).then_some(options)).await?;
+        Ok(listed.into_iter().map(Container::of).collect())
     }
 
-    async fn image_labels(&self, docker: &Docker, image: &str) -> Option<HashMap<String, String>> {
-        if let Some(known) = self.inspected().images.get(image) {
-            return Some(known.clone());
-        }
-        let found = docker.inspect_image(image).await;
-        let found =
-            found.inspect_err(|error| tracing::warn!(%error, "cannot read an image's labels")).ok()?;
-        let labels = found.config.and_then(|config| config.labels).unwrap_or_default();
-        self.inspected().images.insert(image.to_owned(), labels.clone());
-        Some(labels)
+    pub(crate) async fn image_labels(&self, image: &str) -> Result<BTreeSet<LabelHash>, EngineError> {
+        let labels =
+            self.connect().await?.inspect_image(image).await?.config.and_then(|config| config.labels);
+        Ok(labels.iter().flatten().map(hash).collect())
     }
 
-    pub(crate) async fn dns_settings(
-        &self,
-        container: &ContainerName,
-        endpoint: &str,
-    ) -> Result<DnsSettings, EngineError> {
-        if let Some(known) = self.inspected().dns.get(endpoint) {
-            return Ok(known.clone());
-        }
-        let found = self.connect().await?.inspect_container(&container.id, None).await?;
-        let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
-        let own = networks.into_values().find(|network| network.endpoint_id.as_deref() == Some(endpoint));
-        let given = own.and_then(|network| network.aliases).unwrap_or_default();
-        let implied =
-            [Some(container.id.chars().take(12).collect()), found.config.and_then(|config| config.hostname)];
-        let mut aliases = Vec::new();
-        for alias in given.into_iter().chain(implied.into_iter().flatten()) {
-            if !aliases.contains(&alias) && alias != container.name {
-                aliases.push(alias);
-            }
-        }
-        // The file also has what the container inherits from the host. Without `ndots`, Docker writes 0 there.
-        let file = found.resolv_conf_path.and_then(|path| fs::read(path).ok()).unwrap_or_default();
-        let (resolv_conf, _ignored_lines) = resolv_conf::Config::parse_with_errors(&file);
-        let (servers, options) =
-            found.host_config.map(|config| (config.dns, config.dns_options)).unwrap_or_default();
-        let settings = DnsSettings {
-            aliases,
-            servers: servers.unwrap_or_default(),
-            has_ndots: !file.is_empty() && resolv_conf.ndots > 0
-                || options.iter().flatten().any(|option| option.starts_with("ndots:")),
-            domains: resolv_conf.get_search().cloned().unwrap_or_default(),
-        };
-        self.inspected().dns.insert(endpoint.to_owned(), settings.clone());
-        Ok(settings)
-    }
-
-    fn inspected(&self) -> MutexGuard<'_, Inspected> {
-        self.inspected.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) async fn start(&self, container: &Container) -> Result<(), EngineError> {
+        Ok(self.connect().await?.start_container(&container.id, None).await?)
     }
 
     /// The name of the container with this ID or prefix of one.
@@ -170,54 +114,73 @@ impl Dockerd {
     }
 }
 
-impl ContainerName {
-    /// `inherited` are the labels of its image, if those are known.
-    fn of(container: ContainerSummary, inherited: Option<&HashMap<String, String>>) -> Self {
+fn hash((key, value): (&String, &String)) -> LabelHash {
+    LabelHash::of(&format!("{key}={value}"))
+}
+
+impl Container {
+    fn of(container: ContainerSummary) -> Self {
         let name = container.names.and_then(|names| names.into_iter().next()).unwrap_or_default();
         let name = name.trim_start_matches('/').to_owned();
-        let mut labels = container.labels.unwrap_or_default();
-        let mut own_labels: Option<Labels> = inherited.map(|inherited| {
-            let own = labels.iter().filter(|(key, value)| inherited.get(*key) != Some(value));
-            own.map(|(key, value)| (key.clone(), value.clone())).collect()
-        });
-        let is_own = |key: &str| own_labels.as_ref().map(|own| own.contains_key(key));
-        let allow_ips = labels.remove(ALLOW_IPS_LABEL).zip(is_own(ALLOW_IPS_LABEL));
-        // Compose puts the project and the service on the images that it builds too, but the hash only on a container.
-        let is_composed = is_own(&format!("{COMPOSE}config-hash")) == Some(true);
-        let of_compose = |key: &str| labels.get(&format!("{COMPOSE}{key}")).filter(|_| is_composed);
-        let compose = of_compose("project").zip(of_compose("service"));
-        let compose = compose.and_then(|(project, service)| format!("{project}/{service}").parse().ok());
-        let is_one_off = of_compose("oneoff").is_some_and(|value| value == "True");
-        if let Some(own) = &mut own_labels {
-            own.retain(|key, _| !key.starts_with(COMPOSE));
-        }
+        let labels: Labels = container.labels.into_iter().flatten().collect();
         // An image can have these labels too, but cannot name its container or its service.
         let service = labels
-            .remove("com.docker.swarm.service.name")
+            .get("com.docker.swarm.service.name")
             .filter(|service| name.starts_with(&format!("{service}.")));
-        let stack = service
-            .as_deref()
-            .and_then(|service| specs::stack_of(service, labels.remove(specs::STACK_LABEL)));
         let networks = container.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
         let status = container.status.unwrap_or_default();
+        let ids = networks.values().filter_map(|network| network.network_id.clone());
         Self {
             id: container.id.unwrap_or_default(),
-            allow_ips: allow_ips
-                .map(|(value, is_own)| if is_own { AllowIps::Own(value) } else { AllowIps::Inherited }),
-            labels: labels.into_keys().filter(|key| key.starts_with("overlay.")).collect(),
-            networks: networks
-                .into_iter()
-                .filter_map(|(name, network)| Some((network.endpoint_id?, name)))
+            image: container.image_id.unwrap_or_default(),
+            labels: labels
+                .keys()
+                .filter(|key| key.starts_with("overlay.") && *key != ALLOW_IPS_LABEL)
+                .cloned()
                 .collect(),
+            configured_networks: networks.keys().cloned().chain(ids).collect(),
+            networks: networks.into_iter().filter_map(|(name, it)| Some((it.endpoint_id?, name))).collect(),
             has_ports: container.ports.iter().flatten().any(|port| port.public_port.is_some()),
+            has_exited: container.state == Some(ContainerSummaryStateEnum::EXITED),
             is_unhealthy: status.ends_with("(unhealthy)"),
             is_waiting: status.ends_with("(health: starting)") || status.ends_with("(Paused)"),
+            stack: service
+                .and_then(|service| specs::stack_of(service, labels.get(specs::STACK_LABEL).cloned())),
+            service: service.cloned(),
             name,
-            service,
-            stack,
-            own_labels,
-            compose,
-            is_one_off,
+            all_labels: labels,
+            ..Self::default()
         }
+    }
+
+    /// Derives what depends on the labels of its image.
+    pub(crate) fn set_inherited(&mut self, inherited: &BTreeSet<LabelHash>) {
+        let mut own = self.all_labels.clone();
+        own.retain(|key, value| !inherited.contains(&hash((key, value))));
+        if self.all_labels.contains_key(ALLOW_IPS_LABEL) {
+            self.allow_ips =
+                Some(own.get(ALLOW_IPS_LABEL).cloned().map_or(AllowIps::Inherited, AllowIps::Own));
+        }
+        // Compose puts the project and the service on the images that it builds too, but the hash only on a container.
+        if own.contains_key(&format!("{COMPOSE}config-hash")) {
+            let compose = self.compose_label("project").zip(self.compose_label("service"));
+            self.compose = compose.and_then(|(project, service)| format!("{project}/{service}").parse().ok());
+            self.is_one_off = self.compose_label("oneoff") == Some("True");
+        }
+        own.retain(|key, _| !key.starts_with(COMPOSE));
+        self.own_labels = Some(own);
+    }
+
+    pub(crate) fn compose_label(&self, key: &str) -> Option<&str> {
+        self.all_labels.get(&format!("{COMPOSE}{key}")).map(String::as_str)
+    }
+
+    pub(crate) fn attachment(&self, endpoint: &str) -> Option<&Attachment> {
+        self.settings.as_ref()?.attachments.get(endpoint)
+    }
+
+    /// Whether it is in a network, which `--network` may have named by a prefix of its ID.
+    pub(crate) fn is_in(&self, id: &str, name: &str) -> bool {
+        self.configured_networks.iter().any(|own| own == name || own.len() >= SHORT_ID && id.starts_with(own))
     }
 }

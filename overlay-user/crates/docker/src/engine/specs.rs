@@ -1,12 +1,8 @@
-//! What policies need to know of a swarm's services and networks.
+//! What policies need to know of a swarm's services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipnet::IpNet;
 use serde::Deserialize;
-
-use super::{Dockerd, EngineError};
-use crate::options::{DOCKER_VNIS, Options};
 
 /// The label in which `docker stack deploy` names the stack.
 pub(super) const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -27,23 +23,6 @@ pub(crate) struct ServiceSpec {
     pub(crate) has_host_ports: bool,
     /// Whether it publishes a port through the routing mesh.
     pub(crate) has_mesh_ports: bool,
-}
-
-/// A network. None of this changes once it is allocated.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NetworkSpec {
-    pub(crate) name: String,
-    /// Its options, if it is ours; `internal` includes `--internal`.
-    pub(crate) options: Options,
-    /// Whether it is not allocated yet. Until then, the engine lists it without its driver and options.
-    pub(crate) is_pending: bool,
-    /// Whether it is of Docker's overlay driver, which gives containers no gateway.
-    pub(crate) is_builtin: bool,
-    /// Its VNI, if it is the ingress network.
-    pub(crate) mesh_vni: Option<u32>,
-    pub(crate) subnets: Vec<IpNet>,
-    /// The stack that created it.
-    pub(crate) stack: Option<String>,
 }
 
 /// The engine's `ServiceSpec`.
@@ -119,32 +98,5 @@ impl From<&Spec> for ServiceSpec {
             has_host_ports: ports().any(|port| port.publish_mode == "host"),
             has_mesh_ports: ports().any(|port| port.publish_mode != "host"),
         }
-    }
-}
-
-impl Dockerd {
-    /// The networks by ID.
-    pub(crate) async fn network_specs(&self) -> Result<BTreeMap<String, NetworkSpec>, EngineError> {
-        let networks = self.connect().await?.list_networks(None).await?;
-        let specs = networks.into_iter().filter_map(|network| {
-            let texts = network.options.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
-            let mut options = Options::read(texts).unwrap_or_default();
-            options.internal |= network.internal == Some(true);
-            let driver = network.driver.unwrap_or_default();
-            let (is_pending, is_builtin) = (driver.is_empty(), driver == "overlay");
-            let stack = network.labels.and_then(|mut labels| labels.remove(STACK_LABEL));
-            let vnis = network.options.as_ref().and_then(|options| options.get(DOCKER_VNIS));
-            let mesh_vni = vnis
-                .filter(|_| network.ingress == Some(true))
-                .and_then(|list| list.split(',').next()?.parse().ok());
-            let pools = network.ipam.and_then(|ipam| ipam.config).unwrap_or_default();
-            let subnets = pools.into_iter().filter_map(|pool| pool.subnet?.parse().ok()).collect();
-            let name = network.name?;
-            Some((
-                network.id?,
-                NetworkSpec { name, options, is_pending, is_builtin, mesh_vni, subnets, stack },
-            ))
-        });
-        Ok(specs.collect())
     }
 }

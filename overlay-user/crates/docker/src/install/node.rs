@@ -1,5 +1,7 @@
 //! The step on one node. It can be repeated after any failure.
 
+mod earlier;
+
 use std::{
     env, fs,
     os::fd::OwnedFd,
@@ -20,6 +22,7 @@ use overlay_util::{dir_lock, files};
 use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
 
+use self::earlier::Earlier;
 use super::{
     Action, Options, VERSION,
     api::{Engine, Plugin, stored_credentials, text},
@@ -134,8 +137,9 @@ impl Node<'_> {
     /// The programs keep forwarding while the plugin is disabled.
     async fn upgrade(&self, plugin: &Plugin) -> Result<String> {
         let (name, is_current) = (&plugin.name, self.is_current(plugin));
+        let earlier = Earlier::read(self, plugin).await?;
         let settings = token::store(&self.options.settings, &self.data_root)?;
-        if is_current && plugin.is_enabled && self.has_settings(name, &settings).await? {
+        if is_current && plugin.is_enabled && earlier.has(&settings) {
             self.wait_for_agent().await?;
             return Ok(format!("{name} is {VERSION} already"));
         }
@@ -150,15 +154,13 @@ impl Node<'_> {
             }
             return Err(error);
         }
-        self.start(name, &settings).await?;
+        if let Err(error) = self.start(name, &settings).await {
+            return Err(match earlier.restore(self, plugin).await {
+                Ok(()) => anyhow!("{error:#}; the earlier version and settings are restored"),
+                Err(left) => anyhow!("{error:#}; the earlier version cannot be restored: {left:#}"),
+            });
+        }
         Ok(if is_current { format!("restarted {name}") } else { format!("upgraded {name} to {VERSION}") })
-    }
-
-    async fn has_settings(&self, name: &str, settings: &[String]) -> Result<bool> {
-        let plugin = self.engine.get(&format!("/plugins/{name}/json")).await?;
-        let is_set =
-            |setting: &String| super::api::items(&plugin["Settings"]["Env"]).any(|set| set == setting);
-        Ok(settings.iter().all(is_set))
     }
 
     async fn start(&self, name: &str, settings: &[String]) -> Result<()> {

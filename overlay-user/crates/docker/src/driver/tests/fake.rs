@@ -84,7 +84,7 @@ impl AgentApi for Arc<Fake> {
         Ok(self.available()?.endpoints.clone())
     }
 
-    async fn lease(&self, _: &str, subnet: IpNet) -> Result<IpAddr, AgentError> {
+    async fn lease(&self, _: &str, subnet: IpNet, _: Option<&str>) -> Result<IpAddr, AgentError> {
         let mut state = self.available()?;
         state.leased += 1;
         subnet.hosts().nth(state.leased).ok_or_else(|| AgentError::Refused("it is full".into()))
@@ -157,6 +157,10 @@ impl AgentApi for Arc<Fake> {
         }
         state.ports.insert(id.to_owned(), request.ports.clone());
         Ok(())
+    }
+
+    async fn has_ports(&self, id: &str) -> Result<bool, AgentError> {
+        Ok(self.available()?.ports.get(id).is_some_and(|ports| !ports.is_empty()))
     }
 
     async fn name_endpoint(&self, _: &str, _: &EndpointLabels) -> Result<(), AgentError> {

@@ -53,9 +53,10 @@ async fn the_vni_of_a_builtin_network_is_refused_even_if_that_is_new() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = driver(dir.path(), Scope::Swarm);
     driver.set_builtin_vnis(Instant::now(), BTreeMap::new());
+    let mut events = driver.snapshot.host_events.0.subscribe();
     sleep(Duration::from_secs(1)).await;
     let list = async {
-        driver.changed().await;
+        events.changed().await.expect("open");
         driver.set_builtin_vnis(Instant::now(), [(4097, "theirs".to_owned())].into());
     };
     let (refused, ()) = tokio::join!(driver.allocate_network(allocate(&[("vni", "4097")])), list);

@@ -9,7 +9,10 @@ use overlay_model::cluster::ServiceId;
 use serde::Deserialize;
 
 use super::MeshPort;
-use crate::{engine::specs::Spec, options::Options};
+use crate::{
+    engine::{gateway_rank, specs::Spec},
+    options::Options,
+};
 
 /// The states of a task between its assignment to a node and `running`.
 const STARTING: [&str; 5] = ["assigned", "accepted", "preparing", "ready", "starting"];
@@ -123,11 +126,11 @@ impl Task {
         self.networks_attachments.iter().flatten()
     }
 
-    /// The one of our networks that has its default route. Docker prefers dual-stack networks, then the first by name.
+    /// The one of our networks that has its default route.
     pub(super) fn default_route(&self) -> Option<&str> {
         let egress = self.attachments().map(|it| &it.network).filter(|network| network.options().egress);
         egress
-            .min_by_key(|network| (!network.spec.has_ipv6, &network.spec.name))
+            .min_by_key(|network| gateway_rank(0, network.spec.has_ipv6, &network.spec.name))
             .map(|network| network.id.as_str())
     }
 }

@@ -1,7 +1,7 @@
 use overlay_api::types::{PolicyCreate, PolicyInfo};
 
 use super::*;
-use crate::options::Options;
+use crate::{engine::ServiceSpec, options::Options};
 
 fn service(networks: &[&str], labels: &[(&str, &str)]) -> ServiceSpec {
     ServiceSpec {

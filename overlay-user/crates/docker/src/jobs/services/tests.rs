@@ -1,28 +1,8 @@
-//! Tests the pacing of polls and the planning of changes.
+//! Tests the planning of changes.
 
 use overlay_api::types::{BackendInfo, BackendState};
 
 use super::*;
-
-#[test]
-fn polling_backs_off_on_a_slow_swarm_except_after_a_change() {
-    let slow = Duration::from_millis(300);
-    assert_eq!(pause(slow, None), POLLS.max);
-    assert_eq!(pause(Duration::from_millis(10), None), POLLS.min);
-    assert_eq!(pause(slow, Some(Instant::now())), POLLS.min);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leadership_check_expires() {
-    let leadership = Leadership::checked(true);
-    assert!(leadership.is_leader() && !leadership.needs_refresh());
-    sleep(ROLE_INTERVAL).await;
-    assert!(leadership.is_leader() && leadership.needs_refresh());
-    sleep(LEADERSHIP_TTL).await;
-    assert!(!leadership.is_leader());
-    assert!(!Leadership::checked(false).is_leader());
-    assert!(!Leadership::default().is_leader() && Leadership::default().needs_refresh());
-}
 
 fn served(tasks: &[&str]) -> SwarmService {
     SwarmService { vip: "10.0.1.2".into(), tasks: tasks.iter().map(|task| (*task).to_owned()).collect() }

@@ -1,0 +1,66 @@
+//! Protects the first container with policy labels from its first packet.
+//!
+//! A network isolates its starting containers once one has had rules. The engine does not say whose endpoint it creates,
+//! but it lists the containers that are about to start.
+
+use overlay_api::types::{EndpointAdd, EndpointLabels};
+use overlay_model::cluster::{Identity, policy::PolicyText};
+use tokio::time::timeout;
+
+use super::{Driver, DriverResult, Scope, driver_error, engine_state::LIST_TIMEOUT};
+use crate::{
+    agent::AgentApi,
+    engine::EngineError,
+    identity::has_rules,
+    requests::ICC,
+    store::{Network, PendingDelete},
+};
+
+impl<A: AgentApi> Driver<A> {
+    /// Makes a network isolate its starting containers, if this endpoint may need that.
+    pub(super) async fn guard(&self, id: &str, network: &Network, add: &EndpointAdd) -> DriverResult<()> {
+        // An engine that is starting serves no list, and restarts only containers that have run before.
+        if self.scope == Scope::Swarm || network.is_guarded || self.snapshot.host_events.current().is_none() {
+            return Ok(());
+        }
+        let is_needed = network.create.policy
+            || network.honoured.contains_key(ICC)
+            || !matches!(timeout(LIST_TIMEOUT, self.expects_rules(id)).await, Ok(Ok(false)));
+        if !is_needed || self.agent.network(&add.network).await.is_ok_and(|it| !it.container_labels) {
+            return Ok(());
+        }
+        let rules = Some(PolicyText { deny_from: Some("any".to_owned()), ..PolicyText::default() });
+        let identity = Some(Identity { rules, ..Identity::default() });
+        let first = self.add(network, add).await?;
+        let labels = EndpointLabels {
+            name: add.ifname.clone(),
+            identity,
+            service: None,
+            stack: None,
+            allowed_ips: None,
+            bypasses: Vec::new(),
+            unhealthy: false,
+        };
+        let named = self.agent.name_endpoint(&first.id, &labels).await;
+        self.schedule_delete(PendingDelete::Endpoint(first.id), |content| {
+            content.networks.entry(id.to_owned()).and_modify(|network| network.is_guarded = named.is_ok());
+        })?;
+        self.delete_pending().await;
+        named.map_err(driver_error)
+    }
+
+    async fn expects_rules(&self, id: &str) -> Result<bool, EngineError> {
+        for mut container in self.engine.containers(&["created"]).await? {
+            if container.labels.is_empty() {
+                continue;
+            }
+            container.set_inherited(&self.engine.image_labels(&container.image).await.unwrap_or_default());
+            if has_rules(&container)
+                && self.engine.networks().await?.get(id).is_some_and(|it| container.is_in(id, &it.name))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,128 @@
+//! What the list of containers lacks.
+
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+use bollard::models::{ContainerInspectResponse, HostConfig, RestartPolicyNameEnum};
+use overlay_api::types::PortPublish;
+use overlay_common::MacAddr;
+use overlay_model::projects::SHORT_ID;
+
+use super::{Container, Dockerd, EngineError};
+
+/// The settings that do not change while a container keeps its endpoints.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// The servers of `--dns`.
+    pub(crate) servers: Vec<String>,
+    /// Whether it has the option `ndots`, with which Docker forwards no name without a dot.
+    pub(crate) has_ndots: bool,
+    /// Its search list.
+    pub(crate) domains: Vec<String>,
+    /// Those of `-p` and `-P`.
+    pub(crate) ports: Vec<PortPublish>,
+    /// Whether `--sysctl` makes it a router.
+    pub(crate) forwards: bool,
+    /// By the engine's identifiers of its endpoints.
+    pub(crate) attachments: BTreeMap<String, Attachment>,
+}
+
+/// Its settings in one network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Attachment {
+    /// The names that Docker's DNS has for it besides its container's: aliases, the short ID and the hostname.
+    pub(crate) aliases: Vec<String>,
+    pub(crate) link_local_ips: Vec<String>,
+    /// Its priority for the default route.
+    pub(crate) priority: i64,
+    pub(crate) options: BTreeMap<String, String>,
+}
+
+impl Dockerd {
+    async fn inspect(&self, container: &Container) -> Result<ContainerInspectResponse, EngineError> {
+        Ok(self.connect().await?.inspect_container(&container.id, None).await?)
+    }
+
+    pub(crate) async fn settings(&self, container: &Container) -> Result<Settings, EngineError> {
+        let found = self.inspect(container).await?;
+        let (config, host) = (found.config.unwrap_or_default(), found.host_config.unwrap_or_default());
+        let implied = [Some(container.id.chars().take(SHORT_ID).collect()), config.hostname];
+        let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let attachments = networks.into_values().filter_map(|own| {
+            let mut aliases = Vec::new();
+            for alias in own.aliases.into_iter().flatten().chain(implied.iter().flatten().cloned()) {
+                if !aliases.contains(&alias) && alias != container.name {
+                    aliases.push(alias);
+                }
+            }
+            let attachment = Attachment {
+                aliases,
+                link_local_ips: own.ipam_config.and_then(|ipam| ipam.link_local_ips).unwrap_or_default(),
+                priority: own.gw_priority.unwrap_or_default(),
+                options: own.driver_opts.into_iter().flatten().collect(),
+            };
+            Some((own.endpoint_id?, attachment))
+        });
+        // The file also has what the container inherits from the host. Without `ndots`, Docker writes 0 there.
+        let file = found.resolv_conf_path.and_then(|path| fs::read(path).ok()).unwrap_or_default();
+        let (resolv_conf, _ignored_lines) = resolv_conf::Config::parse_with_errors(&file);
+        Ok(Settings {
+            has_ndots: !file.is_empty() && resolv_conf.ndots > 0
+                || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),
+            domains: resolv_conf.get_search().cloned().unwrap_or_default(),
+            ports: ports(&host, config.exposed_ports.unwrap_or_default()),
+            forwards: host
+                .sysctls
+                .iter()
+                .flatten()
+                .any(|(key, value)| key.contains("forward") && value == "1"),
+            servers: host.dns.unwrap_or_default(),
+            attachments: attachments.collect(),
+        })
+    }
+
+    /// Why a stopped container with a restart policy has failed to start.
+    pub(crate) async fn restart_error(&self, container: &Container) -> Result<Option<String>, EngineError> {
+        let found = self.inspect(container).await?;
+        Ok(match found.host_config.and_then(|host| host.restart_policy?.name) {
+            None | Some(RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => None,
+            Some(_) => found.state.and_then(|state| state.error).filter(|error| !error.is_empty()),
+        })
+    }
+
+    /// A container's network namespace and the MAC address of its endpoint; `None` if it has exited.
+    pub(crate) async fn interface(
+        &self,
+        container: &Container,
+        endpoint: &str,
+    ) -> Result<Option<(PathBuf, MacAddr)>, EngineError> {
+        let found = self.inspect(container).await?;
+        let pid = found.state.and_then(|state| state.pid).filter(|pid| *pid != 0);
+        let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let own = networks.into_values().find(|network| network.endpoint_id.as_deref() == Some(endpoint));
+        let mac = own.and_then(|network| network.mac_address?.parse().ok());
+        Ok(pid.map(|pid| format!("/proc/{pid}/ns/net").into()).zip(mac))
+    }
+}
+
+fn ports(host: &HostConfig, exposed: Vec<String>) -> Vec<PortPublish> {
+    let mut bindings = host.port_bindings.clone().unwrap_or_default();
+    if host.publish_all_ports == Some(true) {
+        for target in exposed {
+            bindings.entry(target).or_insert_with(|| Some(vec![bollard::models::PortBinding::default()]));
+        }
+    }
+    let all = bindings.iter().flat_map(|(target, all)| all.iter().flatten().map(move |one| (target, one)));
+    let ports = all.filter_map(|(target, binding)| {
+        let (target, protocol) = target.split_once('/').unwrap_or((target, "tcp"));
+        let mut range =
+            binding.host_port.iter().flat_map(|it| it.split('-')).filter_map(|it| it.parse().ok());
+        Some(PortPublish {
+            protocol: protocol.to_owned(),
+            address: binding.host_ip.clone().filter(|ip| !ip.is_empty()),
+            port: range.next().unwrap_or(0),
+            last: range.next(),
+            target: target.parse().ok()?,
+        })
+    });
+    ports.collect()
+}

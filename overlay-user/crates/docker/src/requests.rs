@@ -1,0 +1,237 @@
+//! Whatever Docker is asked for is honoured, refused or reported. `table` says which, and this finds what to report. Pure.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use overlay_api::types::{EndpointInfo, NetworkInfo};
+use overlay_model::problem::{Problem, ProblemCode};
+use overlay_util::words::{list, quoted};
+use serde_json::Value;
+
+use self::table::{DAEMON, DOCKERS, ENDPOINT, NETWORK, Row, Treatment};
+pub(super) use self::table::{HOST_BINDING, ICC, INTERFACE_PREFIX};
+use super::{
+    driver::Scope,
+    engine::NetworkSpec,
+    options::boolean,
+    snapshot::HostView,
+    store::{Content, Network},
+    unenforced::GATEWAY_BRIDGE,
+    wire::GENERIC,
+};
+
+/// The options of Docker's bridge that a new network outside a swarm applies.
+pub(super) fn honoured(
+    options: &BTreeMap<String, Value>,
+    has_egress: bool,
+    has_rules: bool,
+) -> BTreeMap<String, String> {
+    let applies = |key: &str, value: &str| match key {
+        HOST_BINDING => has_egress && value.parse::<std::net::IpAddr>().is_ok(),
+        ICC => has_rules && boolean(key, value).is_ok(),
+        _ => key == INTERFACE_PREFIX,
+    };
+    let given = options.get(GENERIC).and_then(Value::as_object).into_iter().flatten();
+    let texts = given.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
+    texts.filter(|(key, value)| applies(key, value) && finding(NETWORK, key, value).is_some()).collect()
+}
+
+/// The code and the remedy of an option that is not applied, unless that makes no difference.
+fn finding(table: &[Row], key: &str, value: &str) -> Option<(ProblemCode, &'static str)> {
+    let Some(row) = table.iter().find(|row| row.key == key) else {
+        return key
+            .starts_with(DOCKERS)
+            .then_some((ProblemCode::OptionIgnored, "this version does not know it; check its spelling"));
+    };
+    let (Treatment::Reported(code, defaults) | Treatment::HonouredIfNew(code, defaults)) = row.treatment
+    else {
+        return None;
+    };
+    let is_default = |default: &&str| {
+        *default == value || boolean(key, value).is_ok_and(|is_on| *default == is_on.to_string())
+    };
+    (!value.is_empty() && !defaults.iter().any(is_default)).then_some((code, row.text))
+}
+
+/// The reports on some options of an `owner`.
+fn ignored<'o>(
+    table: &[Row],
+    owner: &str,
+    options: impl IntoIterator<Item = (&'o String, &'o String)>,
+) -> Vec<Problem> {
+    let problems = options.into_iter().filter_map(|(key, value)| {
+        let (code, fix) = finding(table, key, value)?;
+        let option = quoted(&format!("{}={value}", key.rsplit('.').next()?));
+        Some(
+            Problem::new(code, format!("overlay does not apply the option {option} of {owner}"))
+                .with_fix(fix),
+        )
+    });
+    problems.collect()
+}
+
+/// What Docker has on this host, and what the driver and the cluster have made of it.
+pub(super) struct Reviewed<'r> {
+    pub(super) view: &'r HostView,
+    pub(super) stored: &'r Content,
+    pub(super) ours: &'r [NetworkInfo],
+    pub(super) scope: Scope,
+}
+
+impl Reviewed<'_> {
+    fn networks(&self) -> impl Iterator<Item = (&NetworkSpec, &Network)> {
+        self.stored.networks.iter().filter_map(|(id, stored)| Some((self.view.networks.get(id)?, stored)))
+    }
+
+    /// The networks of Compose projects that do not name their cluster network.
+    pub(super) fn by_subnet(&self) -> impl Iterator<Item = (&NetworkSpec, &Network)> {
+        self.networks().filter(|(spec, _)| {
+            self.scope == Scope::Cluster
+                && spec.project.is_some()
+                && spec.options.network.is_none()
+                && !spec.ipam_options.contains_key("network")
+        })
+    }
+
+    /// `endpoints` are those of the cluster, if there is such a network.
+    pub(super) fn findings(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
+        let mut all = self.of_containers();
+        for (spec, stored) in self.networks() {
+            all.extend(self.of_network(spec, stored));
+        }
+        if self.networks().any(|(_, stored)| stored.create.egress) {
+            all.extend(ignored(DAEMON, "dockerd", &self.view.daemon.values));
+        }
+        for (spec, stored) in self.by_subnet() {
+            let has_twin = self.networks().filter(|(_, it)| it.create.name == stored.create.name).count() > 1;
+            all.extend(shared(spec, stored, has_twin, endpoints));
+        }
+        all
+    }
+
+    fn of_network(&self, spec: &NetworkSpec, stored: &Network) -> Vec<Problem> {
+        let owner = format!("network {}", quoted(&spec.name));
+        let mut found = ignored(
+            NETWORK,
+            &owner,
+            spec.given.iter().filter(|(key, _)| !stored.honoured.contains_key(*key)),
+        );
+        if self.scope == Scope::Swarm {
+            for problem in &mut found {
+                *problem = Problem::new(ProblemCode::OptionIgnored, &problem.message)
+                    .with_fix("remove it; it is for bridge networks");
+            }
+            let bridges =
+                self.view.networks.values().filter(|it| it.name == GATEWAY_BRIDGE && stored.create.egress);
+            let inherited = ignored(
+                NETWORK,
+                GATEWAY_BRIDGE,
+                bridges.flat_map(|it| &it.given).filter(|(key, _)| *key != ICC),
+            );
+            let restrictions = inherited.into_iter().filter(|it| it.code == ProblemCode::RestrictionIgnored);
+            found.extend(restrictions.map(|it| {
+                it.with_fix("create the networks without -o publish and -o egress, which bypass that bridge")
+            }));
+            return found;
+        }
+        let defaults =
+            self.view.daemon.bridge_options.iter().filter(|(key, _)| !spec.given.contains_key(*key));
+        found.extend(ignored(NETWORK, &format!("`default-network-opts` to {owner}"), defaults));
+        let existing = self.ours.iter().find(|network| network.name == stored.create.name);
+        found.extend(existing.and_then(|existing| outdated(spec, existing)));
+        found
+    }
+
+    fn of_containers(&self) -> Vec<Problem> {
+        let (mut found, mut routers, mut unlisted) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        for (id, container) in &self.view.containers {
+            let Some((network, settings)) = self.stored.network_of(id).zip(container.settings.as_ref())
+            else {
+                continue;
+            };
+            let workload =
+                container.compose.as_ref().map(ToString::to_string).or_else(|| container.service.clone());
+            let name = quoted(workload.as_ref().unwrap_or(&container.name));
+            found.extend(ignored(
+                ENDPOINT,
+                &name,
+                container.attachment(id).iter().flat_map(|it| &it.options),
+            ));
+            if settings.forwards && container.allow_ips.is_none() {
+                routers.insert(name.clone());
+            }
+            if network.create.egress
+                && !container.has_ports
+                && settings.ports.iter().any(|it| it.port == 0 || it.last.is_some())
+            {
+                unlisted.insert(name);
+            }
+        }
+        for (names, fault, fix) in [
+            (routers, "anti-spoofing drops packets that are routed without masquerading by", table::ROUTER),
+            (unlisted, "Docker does not show the host ports that were chosen for", table::ANY_PORT),
+        ] {
+            if !names.is_empty() {
+                found.push(
+                    Problem::new(ProblemCode::OptionIgnored, format!("{fault} {}", list(names)))
+                        .with_fix(fix),
+                );
+            }
+        }
+        found
+    }
+}
+
+/// The options that the cluster's network does not have, because it has existed before, or was updated.
+fn outdated(spec: &NetworkSpec, existing: &NetworkInfo) -> Option<Problem> {
+    let options = &spec.options;
+    let flags = [
+        options
+            .mtu
+            .filter(|mtu| existing.mtu.is_some_and(|own| own != *mtu))
+            .map(|mtu| format!("--mtu {mtu}")),
+        options
+            .routing
+            .filter(|routing| *routing != existing.routing)
+            .map(|routing| format!("--routing {routing}")),
+        (spec.given.contains_key("multicast") && options.no_multicast == existing.multicast)
+            .then(|| format!("--multicast={}", !existing.multicast)),
+        (options.internal && existing.egress).then(|| "--publish=false --egress=false".to_owned()),
+    ];
+    let code = if flags[3].is_some() { ProblemCode::RestrictionIgnored } else { ProblemCode::OptionIgnored };
+    let flags = flags.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    let message = format!(
+        "Docker network {} asks for other settings than the cluster's network has",
+        quoted(&spec.name)
+    );
+    let fix = format!("to apply them, run: overlay network update {} {flags}", existing.name);
+    (!flags.is_empty()).then(|| Problem::new(code, message).with_fix(fix))
+}
+
+fn shared(
+    spec: &NetworkSpec,
+    stored: &Network,
+    has_twin: bool,
+    endpoints: &[EndpointInfo],
+) -> Option<Problem> {
+    // Another local project may use this Docker network as an external one.
+    let is_invited = |it: &EndpointInfo| it.local && !has_twin;
+    let members = endpoints.iter().filter(|it| it.network == stored.create.name && !is_invited(it));
+    let projects: BTreeSet<&str> = members
+        .filter_map(|it| Some(it.service.as_ref()?.split_once('/')?.0))
+        .chain(spec.project.as_deref())
+        .collect();
+    let message = format!(
+        "the Compose projects {} reach each other, because they have the subnet {}",
+        list(&projects),
+        list(&stored.create.subnets)
+    );
+    let fix = format!(
+        "give each its own subnet; if that is intended, add `network: {}` to `driver_opts`",
+        stored.create.name
+    );
+    (projects.len() > 1).then(|| Problem::new(ProblemCode::NetworkShared, message).with_fix(fix))
+}

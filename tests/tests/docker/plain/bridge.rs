@@ -1,0 +1,198 @@
+//! Runs a generated Compose project on Docker's bridge on one host, and on our driver across two. After each command, the
+//! same containers must respond at the same names and ports, and see the same kind of source address.
+
+use std::{collections::BTreeSet, fs};
+
+use anyhow::{Context as _, Result, ensure};
+use overlay_lab::{
+    Random,
+    docker::{CONVERGE_TIMEOUT, StopSignal},
+    figure, first_seed, full, map_parallel, until,
+};
+use serde_json::{Value, json};
+
+use super::ComposeLab;
+use crate::{cli::is_ours, standalone::DRIVER};
+
+const SERVICES: [&str; 3] = ["s0", "s1", "s2"];
+const NETWORKS: [&str; 2] = ["back", "front"];
+const COMMANDS: [&str; 7] = ["restart", "stop", "scale", "run", "build", "down", "reboot"];
+/// Prints what responds at each name. The container's own addresses are replaced.
+const PROBE: &str = r#"own=$(busybox ip -o -4 address | busybox awk -F '[ /]+' '{ printf "s/ %s$/ itself/;", $4 }')
+for name; do echo "$name: $(timeout 2 wget -qO- http://$name 2> /dev/null)" & done | busybox sed "$own""#;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Bridge,
+    Ours,
+}
+
+impl Side {
+    const BOTH: [Self; 2] = [Self::Bridge, Self::Ours];
+
+    const fn project(self) -> &'static str {
+        ["bridge", "ours"][self as usize]
+    }
+
+    const fn host(self, service: usize) -> usize {
+        self as usize * (service % 2)
+    }
+
+    const fn port(self, service: usize) -> u16 {
+        8000 + 100 * self as u16 + service as u16
+    }
+
+    fn address(self, network: usize, last: usize) -> String {
+        format!("10.{}.{network}.{last}", 70 + self as u8)
+    }
+
+    fn compose(self, site: &ComposeLab, host: usize, line: &str) -> Result<()> {
+        site.sh(host, &format!("DOCKER_BUILDKIT=0 docker compose -f {}.json {line}", self.project()))
+            .map(drop)
+    }
+
+    fn up(self, site: &ComposeLab) -> Result<()> {
+        SERVICES
+            .iter()
+            .enumerate()
+            .try_for_each(|(index, name)| self.compose(site, self.host(index), &format!("up -d {name}")))
+    }
+
+    fn file(self, seed: u64) -> Value {
+        let (mut random, mut file) = (Random::new(seed), json!({ "name": self.project() }));
+        let mut chance = |one_in| random.below(one_in) == 0;
+        for (index, name) in NETWORKS.into_iter().enumerate() {
+            let is_internal = index == 0 && chance(2);
+            let config = json!({ "subnet": self.address(index, 0) + "/24", "ip_range": self.address(index, 0) + "/25", "gateway": self.address(index, 1) });
+            let mut network = json!({ "internal": is_internal, "ipam": { "config": [config] } });
+            for (key, value) in [
+                ("bridge.host_binding_ipv4", "127.0.0.1"),
+                ("bridge.enable_icc", "false"),
+                ("driver.mtu", "1300"),
+            ] {
+                if chance(4) {
+                    network["driver_opts"][format!("com.docker.network.{key}")] = value.into();
+                }
+            }
+            if self == Self::Ours {
+                (network["driver"], network["ipam"]["driver"]) = (DRIVER.into(), DRIVER.into());
+                for (key, value) in
+                    [("network", name), ("dns", "true"), ("publish", &(!is_internal).to_string())]
+                {
+                    network["driver_opts"][key] = value.into();
+                }
+            }
+            file["networks"][name] = network;
+        }
+        for (index, name) in SERVICES.into_iter().enumerate() {
+            let mut service = json!({ "build": ".", "hostname": format!("host-{name}"), "restart": "always", "stop_grace_period": "0s" });
+            let joined = if chance(3) { vec![0, 1] } else { vec![usize::from(chance(2))] };
+            // The last service is scaled, so it has nothing that only one container can have.
+            let is_single = index + 1 < SERVICES.len();
+            for network in &joined {
+                let mut own = json!({ "aliases": [format!("{name}-{}", NETWORKS[*network])] });
+                if is_single && chance(3) {
+                    own["ipv4_address"] = self.address(*network, 200 + index).into();
+                }
+                service["networks"][NETWORKS[*network]] = own;
+            }
+            if is_single && !chance(4) {
+                let address = if chance(4) { "127.0.0.1:" } else { "" };
+                service["ports"] = json!([format!("{address}{}:80", self.port(index))]);
+            }
+            if self == Self::Ours {
+                service["dns"] = self.address(joined[0], 1).into();
+            }
+            file["services"][name] = service;
+        }
+        file
+    }
+
+    fn observe(self, site: &ComposeLab) -> Result<BTreeSet<String>> {
+        let names = SERVICES.map(|name| format!("{name} host-{name} {name}-back {name}-front")).join(" ");
+        let of_service = |&index: &usize| {
+            let (host, port, name) = (self.host(index), self.port(index), SERVICES[index]);
+            let inside =
+                site.sh(host, &format!("docker exec -i {}-{name}-1 sh -s {names} < probe", self.project()));
+            // Docker's proxy and our DNAT give this client different addresses of the host.
+            let local = site
+                .sh(host, &format!("timeout 2 busybox wget -qO- http://127.0.0.1:{port} | cut -d' ' -f1"))?;
+            let external = site.fetch(host, port).unwrap_or_default();
+            let all = format!("{}\nloopback: {local}\nexternal: {external}", inside.unwrap_or_default());
+            Ok(all.lines().map(|line| format!("{name} {}", line.trim())).collect::<Vec<_>>())
+        };
+        let lines =
+            map_parallel(&[0, 1, 2], SERVICES.len(), of_service).into_iter().collect::<Result<Vec<_>>>()?;
+        Ok(lines.into_iter().flatten().collect())
+    }
+
+    fn apply(self, site: &ComposeLab, command: &str, service: usize) -> Result<()> {
+        let (host, name) = (self.host(service), SERVICES[service]);
+        match command {
+            "scale" => self.compose(site, self.host(2), "up -d --scale s2=2 s2"),
+            "run" => self.compose(site, self.host(2), "run --rm s2 busybox true"),
+            "build" => {
+                self.compose(site, host, &format!("build --no-cache {name}")).and_then(|()| self.up(site))
+            }
+            "down" => [0, 1]
+                .into_iter()
+                .try_for_each(|host| self.compose(site, host, "down"))
+                .and_then(|()| self.up(site)),
+            // Both hosts reboot once, for both projects.
+            "reboot" if self == Self::Ours => [0, 1].into_iter().try_for_each(|host| reboot(site, host)),
+            "reboot" => Ok(()),
+            "up" => self.up(site),
+            _ => self.compose(site, host, &format!("{command} {name}")),
+        }
+    }
+}
+
+fn reboot(site: &ComposeLab, host: usize) -> Result<()> {
+    let (engine, hosts) = (site.engine(host)?, &site.hosts);
+    engine.stop(StopSignal::Term)?;
+    hosts.stop_driver(host).and_then(|()| hosts.stop_agent(host))?;
+    hosts.start_agent(host).and_then(|()| hosts.start_driver(host))?;
+    engine.start().and_then(|()| engine.wait())
+}
+
+/// Returns the number of responses, once both projects give the same ones.
+fn compare(site: &ComposeLab) -> Result<usize> {
+    until("both projects behave alike", CONVERGE_TIMEOUT, || {
+        let seen = map_parallel(&Side::BOTH, 2, |side| side.observe(site))
+            .into_iter()
+            .collect::<Result<Vec<_>>>()?;
+        let only = |one: usize| seen[one].difference(&seen[1 - one]).collect::<Vec<_>>();
+        ensure!(seen[0] == seen[1], "the bridge has {:?}, and overlay {:?}", only(0), only(1));
+        Ok(seen[0].iter().filter(|line| line.contains(": host-")).count())
+    })
+}
+
+#[test]
+fn a_project_behaves_as_on_dockers_bridge() -> Result<()> {
+    if !is_ours("plain::bridge::a_project_behaves_as_on_dockers_bridge") {
+        return Ok(());
+    }
+    let (site, mut responses) = (ComposeLab::up("bridge")?, 0);
+    for seed in (first_seed()..).take(if full() { 10 } else { 2 }) {
+        for engine in &site.hosts.lab.engines {
+            let dir = engine.path("/run/work");
+            fs::write(dir.join("probe"), PROBE)?;
+            fs::write(dir.join("Dockerfile"), "FROM nginx\nLABEL built=true\n")?;
+            for side in Side::BOTH {
+                fs::write(dir.join(format!("{}.json", side.project())), side.file(seed).to_string())?;
+            }
+        }
+        let commands = COMMANDS.into_iter().cycle().skip(seed as usize % COMMANDS.len() * 4).take(4);
+        for (step, command) in ["up"].into_iter().chain(commands).enumerate() {
+            let applied =
+                Side::BOTH.into_iter().try_for_each(|side| side.apply(&site, command, step % SERVICES.len()));
+            let compared = applied.and_then(|()| compare(&site));
+            responses += compared
+                .with_context(|| format!("seed {seed}, after {command}: {}", Side::Ours.file(seed)))?;
+        }
+        site.clear()?;
+    }
+    figure("bridge", "equal responses", responses);
+    ensure!(responses > 0, "control: nothing has responded");
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! What Docker was asked for is honoured or reported.
+
+use anyhow::{Context as _, Result, ensure};
+use overlay_lab::{docker::CONVERGE_TIMEOUT, until};
+
+use super::{ComposeLab, example, run_cases};
+use crate::cli::{overlay, status_field, text, wait_reported};
+
+const FETCH: &str = "timeout 2 busybox wget -qO-";
+
+#[test]
+fn nothing_is_ignored_in_silence() -> Result<()> {
+    run_cases(
+        "requests",
+        &[
+            ("projects", projects),
+            ("binding", binding),
+            ("icc", icc),
+            ("first_packet", first_packet),
+            ("docker_user", docker_user),
+            ("ipv6_clients", ipv6_clients),
+            ("replicas", replicas),
+            ("mtu", mtu),
+            ("daemon_dns", daemon_dns),
+        ],
+    )
+}
+
+/// Writes the README's file with a further option of its network.
+fn with_option(site: &ComposeLab, option: &str) -> Result<()> {
+    site.write_compose(&example().replace("network: shop,", &format!("network: shop, {option},")))
+}
+
+/// Runs the command that the first host's status gives for a code, after which that must be gone.
+fn cure(site: &ComposeLab, key: &str, code: &str) -> Result<()> {
+    site.reports(0, code)?;
+    let all: Vec<serde_json::Value> = serde_json::from_str(&status_field(site.engine(0)?, key)?)?;
+    let found = all.iter().find(|it| it["code"] == code).context("it has another severity")?;
+    site.sh(0, text(found, "fix").split_once("run: ").context("it has no command")?.1)?;
+    wait_reported(site.engine(0)?, key, &[])
+}
+
+fn projects(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example().replace("network: shop, ", ""))?;
+    site.sh(0, "docker compose -p prod up -d")?;
+    site.sh(1, "docker compose -p staging up -d")?;
+    let lookup = "docker exec staging-web-1 getent hosts";
+    site.prints(1, &format!("{lookup} prod-db-1 db"), "10.60.0.")?;
+    for command in ["stop -t 0 db", "rm -f db", "up -d -t 0 --force-recreate web"] {
+        site.sh(1, &format!("docker compose -p staging {command}"))?;
+        site.prints(1, &format!("{lookup} db || echo unknown"), "unknown").context(command)?;
+    }
+    site.reports(1, "has no running db")?;
+    site.reports(1, "prod and staging reach each other")?;
+    // A project that has never had the name uses the other's.
+    site.sh(1, "docker compose -p staging down -t 0; docker compose -p staging up -d web")?;
+    site.prints(1, &format!("{lookup} db"), "10.60.0.")
+}
+
+fn binding(site: &ComposeLab) -> Result<()> {
+    with_option(
+        site,
+        "com.docker.network.bridge.host_binding_ipv4: 127.0.0.1, com.docker.network.future: x",
+    )?;
+    site.sh(0, "docker compose up -d web; docker run -d --network shop_default -p 0.0.0.0:8081:80 nginx")?;
+    site.prints(0, &format!("{FETCH} http://127.0.0.1:8080"), " 10.")?;
+    until("control: a port with an address is open", CONVERGE_TIMEOUT, || site.fetch(0, 8081))?;
+    ensure!(site.fetch(0, 8080).is_err(), "the port is open to the LAN");
+    site.reports(0, "future=x")
+}
+
+fn icc(site: &ComposeLab) -> Result<()> {
+    with_option(site, "com.docker.network.bridge.enable_icc: 'false'")?;
+    site.sh(0, "docker compose up -d web")?;
+    until("control: the port is open", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
+    for host in [0, 1] {
+        site.sh(host, "docker compose up -d db")?;
+        site.prints(host, "docker exec shop-db-1 getent hosts web", "10.60.0.")?;
+        ensure!(
+            site.sh(host, &format!("docker exec shop-db-1 {FETCH} http://web")).is_err(),
+            "db reaches web"
+        );
+    }
+    wait_reported(site.engine(0)?, "problems", &[])
+}
+
+fn first_packet(site: &ComposeLab) -> Result<()> {
+    site.write_compose(
+        &example().replace(
+            "image: redis",
+            "image: redis\n    networks: { default: { ipv4_address: 10.60.0.250 } }",
+        ),
+    )?;
+    site.sh(0, "docker compose up -d web")?;
+    let pid = "$(docker inspect -f '{{.State.Pid}}' shop-web-1)";
+    site.sh(
+        0,
+        &format!("nsenter -t {pid} -n sh -c 'echo 10 > /proc/sys/net/ipv4/neigh/eth0/retrans_time_ms'"),
+    )?;
+    let ping = format!("nsenter -t {pid} -n ping -i 0.002 10.60.0.250 > pings 2>&1 &");
+    site.sh(0, &format!("{ping} docker compose up -d db; until overlay policy show shop/db; do sleep 0.1; done; kill -INT $!; wait"))?;
+    let summary = site.sh(0, "grep transmitted pings")?;
+    ensure!(summary.contains(" 0 received"), "{summary}");
+    site.prints(0, "docker exec shop-web-1 sh -c '(echo PING; sleep 1) | timeout 2 nc db 6379'", "PONG")
+}
+
+fn docker_user(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(0, "docker compose up -d web; iptables -I DOCKER-USER -d 172.18.0.0/16 -j DROP")?;
+    until("control: the rule misses the port", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
+    let (cured, fetched) = (cure(site, "problems", "restriction_ignored"), site.fetch(0, 8080));
+    site.sh(0, "iptables -F DOCKER-USER")?;
+    cured.and(fetched.err().context("the equivalent leaves the port open").map(drop))
+}
+
+fn ipv6_clients(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(0, "docker compose up -d web")?;
+    wait_reported(site.engine(0)?, "notes", &[])?;
+    site.sh(0, "ip address add 2001:db8::1/64 dev eth0 nodad")?;
+    site.reports(0, "refuse IPv6 clients").and(site.sh(0, "ip address del 2001:db8::1/64 dev eth0").map(drop))
+}
+
+fn replicas(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example().replace("image: nginx", "image: nginx\n    depends_on: [db]"))?;
+    site.sh(1, "docker compose up -d --scale db=2 db")?;
+    wait_reported(site.engine(1)?, "notes", &[])?;
+    site.sh(0, "docker compose run -d --name client web")?;
+    site.reports(0, "shop/db runs on this host and on h2")?;
+    site.reports(0, "connect to db.shop.internal")?;
+    site.prints(0, "docker exec client getent hosts db.shop.internal | wc -l", "3")
+}
+
+fn mtu(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(0, "docker compose up -d db")?;
+    site.prints(0, "overlay policy list", "shop")?;
+    site.sh(0, "docker compose down -t 0")?;
+    with_option(site, "mtu: '1300'")?;
+    site.sh(0, "docker compose up -d db")?;
+    cure(site, "notes", "option_ignored")?;
+    ensure!(overlay(site.engine(0)?, &["network", "show", "shop"])?["mtu"] == 1300);
+    site.prints(
+        0,
+        "docker compose restart -t 0 db; docker exec shop-db-1 busybox cat /sys/class/net/eth0/mtu",
+        "1300",
+    )
+}
+
+/// The lab gives each engine its resolver.
+fn daemon_dns(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(0, "echo nameserver 127.0.0.1 > /etc/resolv.conf; docker compose up -d web")?;
+    ensure!(site.sh(0, "getent hosts www.example.test").is_err(), "control: the host resolves it");
+    site.prints(0, "docker exec shop-web-1 getent hosts www.example.test", "192.0.2.80")
+}
