@@ -13,7 +13,7 @@ use std::{env, fs, net::Ipv4Addr, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
-    docker::{CONVERGE_TIMEOUT, Engine, image_root},
+    docker::{CONVERGE_TIMEOUT, Engine, StopSignal, image_root},
     until,
 };
 use overlay_tests::dns::Upstream;
@@ -24,8 +24,8 @@ use crate::{
     standalone::Standalone,
 };
 
-/// The resolver of the hosts and of their engines.
-const RESOLVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+/// The hosts' resolver.
+const RESOLVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 53);
 /// The root directory of all containers.
 const ROOT: &str = "/var/lib/app";
 /// Gives a host its commands, its resolver, and the images `nginx` and `redis`.
@@ -65,6 +65,7 @@ impl ComposeLab {
 
     fn on(hosts: Standalone, name: &str) -> Result<Self> {
         let router = &hosts.lab.underlay.netns;
+        router.ip(&format!("address add {RESOLVER}/32 dev lo"))?;
         let upstream = Upstream::start(router, RESOLVER.into(), &hosts.lab.engine(0)?.path("/run"))?;
         let site = Self { upstream, hosts, name: format!("ovd-{name}") };
         let programs = ["/usr/sbin/nginx", "/usr/bin/redis-check-rdb", "/usr/bin/getent"].map(Path::new);
@@ -73,6 +74,7 @@ impl ComposeLab {
             fs::create_dir(site.engine(host)?.path("/run/work"))?;
             fs::write(site.engine(host)?.path("/run/profile"), profile()?)?;
             site.sh(host, SETUP)?;
+            site.restart_engine(host, &[])?;
         }
         Ok(site)
     }
@@ -98,6 +100,13 @@ impl ComposeLab {
     /// Starts a container of podman on the second host.
     fn podman_run(&self, flags: &str, command: &str) -> Result<String> {
         self.sh(1, &format!("podman run -d --cgroup-parent /{} {flags} --rootfs {ROOT} {command}", self.name))
+    }
+
+    /// Restarts an engine with these flags in place of the lab's DNS server.
+    fn restart_engine(&self, host: usize, flags: &[&str]) -> Result<()> {
+        let engine = self.engine(host)?;
+        engine.stop(StopSignal::Term)?;
+        engine.start_with(flags).and_then(|()| engine.wait())
     }
 
     /// Removes all containers and networks.

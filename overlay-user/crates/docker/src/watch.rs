@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Delay before subscribing to the events again.
-const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The pause after a listing of all containers, and in a swarm after one of those that run.
 const LISTINGS: Throttle =
     Throttle { factor: 10, min: Duration::from_millis(200), max: Duration::from_secs(10) };

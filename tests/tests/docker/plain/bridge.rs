@@ -152,7 +152,7 @@ fn reboot(site: &ComposeLab, host: usize) -> Result<()> {
     engine.stop(StopSignal::Term)?;
     hosts.stop_driver(host).and_then(|()| hosts.stop_agent(host))?;
     hosts.start_agent(host).and_then(|()| hosts.start_driver(host))?;
-    engine.start().and_then(|()| engine.wait())
+    engine.start_with(&[]).and_then(|()| engine.wait())
 }
 
 /// Returns the number of responses, once both projects give the same ones.

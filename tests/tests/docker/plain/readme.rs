@@ -97,7 +97,7 @@ fn plain_hosts_and_then_compose() -> Result<()> {
     check_plain_hosts(&site)?;
 
     // Docker starts after the agent has turned forwarding on, and its own bridge must work.
-    first.start().and_then(|()| first.wait())?;
+    first.start_with(&[]).and_then(|()| first.wait())?;
     site.prints(0, &format!("docker run --rm nginx busybox ping -c1 -W2 {RESOLVER}"), " 0% packet loss")?;
     site.write_compose(&file)?;
     type_in(&site, &compose)?;

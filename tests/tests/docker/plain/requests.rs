@@ -51,7 +51,7 @@ fn projects(site: &ComposeLab) -> Result<()> {
         site.prints(1, &format!("{lookup} db || echo unknown"), "unknown").context(command)?;
     }
     site.reports(1, "has no running db")?;
-    site.reports(1, "prod and staging reach each other")?;
+    site.reports(1, "prod, staging reach each other")?;
     // A project that has never had the name uses the other's.
     site.sh(1, "docker compose -p staging down -t 0; docker compose -p staging up -d web")?;
     site.prints(1, &format!("{lookup} db"), "10.60.0.")
@@ -124,7 +124,7 @@ fn ipv6_clients(site: &ComposeLab) -> Result<()> {
 fn replicas(site: &ComposeLab) -> Result<()> {
     site.write_compose(&example().replace("image: nginx", "image: nginx\n    depends_on: [db]"))?;
     site.sh(1, "docker compose up -d --scale db=2 db")?;
-    wait_reported(site.engine(1)?, "notes", &[])?;
+    ensure!(!status_field(site.engine(1)?, "notes")?.contains("dns_bypassed"), "control");
     site.sh(0, "docker compose run -d --name client web")?;
     site.reports(0, "shop/db runs on this host and on h2")?;
     site.reports(0, "connect to db.shop.internal")?;
@@ -137,7 +137,7 @@ fn mtu(site: &ComposeLab) -> Result<()> {
     site.prints(0, "overlay policy list", "shop")?;
     site.sh(0, "docker compose down -t 0")?;
     with_option(site, "mtu: '1300'")?;
-    site.sh(0, "docker compose up -d db")?;
+    site.sh(0, "docker compose up -d")?;
     cure(site, "notes", "option_ignored")?;
     ensure!(overlay(site.engine(0)?, &["network", "show", "shop"])?["mtu"] == 1300);
     site.prints(
@@ -147,9 +147,10 @@ fn mtu(site: &ComposeLab) -> Result<()> {
     )
 }
 
-/// The lab gives each engine its resolver.
 fn daemon_dns(site: &ComposeLab) -> Result<()> {
     site.write_compose(&example())?;
+    site.sh(0, r#"echo "{\"dns\": [\"$RESOLVER\"]}" > daemon.json"#)?;
+    site.restart_engine(0, &["--config-file=/run/work/daemon.json"])?;
     site.sh(0, "echo nameserver 127.0.0.1 > /etc/resolv.conf; docker compose up -d web")?;
     ensure!(site.sh(0, "getent hosts www.example.test").is_err(), "control: the host resolves it");
     site.prints(0, "docker exec shop-web-1 getent hosts www.example.test", "192.0.2.80")

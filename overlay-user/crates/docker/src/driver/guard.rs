@@ -3,6 +3,8 @@
 //! A network isolates its starting containers once one has had rules. The engine does not say whose endpoint it creates,
 //! but it lists the containers that are about to start.
 
+use std::time::Duration;
+
 use overlay_api::types::{EndpointAdd, EndpointLabels};
 use overlay_model::cluster::{Identity, policy::PolicyText};
 use tokio::time::timeout;
@@ -16,16 +18,17 @@ use crate::{
     store::{Network, PendingDelete},
 };
 
+/// How long to wait for an engine that may be starting.
+const START_TIMEOUT: Duration = Duration::from_millis(500);
+
 impl<A: AgentApi> Driver<A> {
     /// Makes a network isolate its starting containers, if this endpoint may need that.
     pub(super) async fn guard(&self, id: &str, network: &Network, add: &EndpointAdd) -> DriverResult<()> {
-        // An engine that is starting serves no list, and restarts only containers that have run before.
-        if self.scope == Scope::Swarm || network.is_guarded || self.snapshot.host_events.current().is_none() {
+        if self.scope == Scope::Swarm || network.is_guarded {
             return Ok(());
         }
-        let is_needed = network.create.policy
-            || network.honoured.contains_key(ICC)
-            || !matches!(timeout(LIST_TIMEOUT, self.expects_rules(id)).await, Ok(Ok(false)));
+        let is_needed =
+            network.create.policy || network.honoured.contains_key(ICC) || self.may_expect_rules(id).await;
         if !is_needed || self.agent.network(&add.network).await.is_ok_and(|it| !it.container_labels) {
             return Ok(());
         }
@@ -47,6 +50,14 @@ impl<A: AgentApi> Driver<A> {
         })?;
         self.delete_pending().await;
         named.map_err(driver_error)
+    }
+
+    /// An engine that is starting serves no list, and restarts only containers that have run before.
+    async fn may_expect_rules(&self, id: &str) -> bool {
+        let is_serving = self.snapshot.host_events.current().is_some();
+        let listed =
+            timeout(if is_serving { LIST_TIMEOUT } else { START_TIMEOUT }, self.expects_rules(id)).await;
+        listed.ok().and_then(Result::ok).unwrap_or(is_serving)
     }
 
     async fn expects_rules(&self, id: &str) -> Result<bool, EngineError> {

@@ -214,7 +214,13 @@ impl<A: AgentApi> Driver<A> {
     pub(crate) async fn delete_network(&self, request: NetworkRequest) -> DriverResult<()> {
         let known = self.read(|content| content.networks.get(&request.network_id).cloned());
         let Some(network) = known else { return Ok(()) };
-        self.update(|content| _ = content.networks.remove(&request.network_id))?;
+        self.update(|content| {
+            content.networks.remove(&request.network_id);
+            // The driver has missed the deletion of these.
+            let left = content.endpoints.extract_if(.., |_, endpoint| endpoint.network == request.network_id);
+            content.pending_deletes.extend(left.map(|(_, endpoint)| PendingDelete::Endpoint(endpoint.id)));
+        })?;
+        self.delete_pending().await;
         let is_same = |other: &Network| other.create.name == network.create.name;
         if self.scope == Scope::Cluster && !self.read(|content| content.networks.values().any(is_same)) {
             match self.agent.release_network(&network.create.name).await {

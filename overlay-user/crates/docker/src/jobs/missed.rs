@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::Result;
+use overlay_api::types::PortPublish;
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::quoted;
 use tokio::time::Instant;
@@ -17,9 +18,9 @@ use crate::{
     engine::{Container, Networks},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::HostView,
-    store::Content,
+    store::{Content, Endpoint},
     unenforced::primary_endpoint,
-    wire::EndpointRequest,
+    wire::{Connectivity, EndpointRequest},
 };
 
 /// The engine's own calls for one change arrive within this time. It is also the interval between retries of deletions.
@@ -48,16 +49,11 @@ impl Job for Endpoints {
     type View = HostView;
 
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<HostView>) -> Result<Next> {
-        let (HostView { listed, networks, containers, .. }, mut unused) =
-            (&*turn.view, driver.read(|content| content.endpoints.clone()));
-        // A network that is not listed may be another engine's.
-        unused
-            .retain(|id, endpoint| !containers.contains_key(id) && networks.contains_key(&endpoint.network));
+        let (listed, unused) = (turn.view.listed, unused(driver, &turn.view));
         self.0.retain(|id, _| unused.contains_key(id));
         for (id, endpoint) in unused {
             let since = *self.0.entry(id.clone()).or_insert_with(Instant::now);
-            if *listed > since + RESYNC_INTERVAL
-                && !driver.engine.has_endpoint(&endpoint.network, &id).await?
+            if listed > since + RESYNC_INTERVAL && !driver.engine.has_endpoint(&endpoint.network, &id).await?
             {
                 tracing::info!(endpoint = endpoint.id, "Docker no longer has the endpoint");
                 driver
@@ -102,7 +98,7 @@ impl Job for Ports {
             let ports =
                 container.settings.as_ref().map(|settings| settings.ports.clone()).unwrap_or_default();
             if *listed > since + GRACE
-                && let Err(error) = driver.publish_ports(id, ports).await
+                && let Err(error) = publish(driver, &turn.view, id, ports).await
             {
                 let message =
                     format!("the ports of container {} are closed: {error}", quoted(&container.name));
@@ -114,6 +110,30 @@ impl Job for Ports {
         turn.report(problems);
         Ok(next)
     }
+}
+
+/// The endpoints without a running container. A network that is not listed may be another engine's.
+fn unused(driver: &Driver<impl AgentApi>, view: &HostView) -> BTreeMap<String, Endpoint> {
+    let mut unused = driver.read(|content| content.endpoints.clone());
+    unused.retain(|id, endpoint| {
+        !view.containers.contains_key(id) && view.networks.contains_key(&endpoint.network)
+    });
+    unused
+}
+
+/// Publishes ports that an endpoint may still have whose removal was missed too.
+async fn publish(
+    driver: &Driver<impl AgentApi>,
+    view: &HostView,
+    id: &str,
+    ports: Vec<PortPublish>,
+) -> Result<()> {
+    for (endpoint_id, endpoint) in unused(driver, view) {
+        if !driver.engine.has_endpoint(&endpoint.network, &endpoint_id).await? {
+            driver.unpublish(Connectivity { endpoint_id, ..Connectivity::default() }).await?;
+        }
+    }
+    Ok(driver.publish_ports(id, ports).await?)
 }
 
 /// Whether a container has ports that no other endpoint may serve.
