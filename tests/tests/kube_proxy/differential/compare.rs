@@ -5,6 +5,8 @@ use std::{
     fmt::Debug,
 };
 
+use overlay_lab::kubernetes::Outcome;
+
 use super::{
     batch::{Batch, Probe},
     intended::{Aspect, Case, INTENDED},
@@ -50,6 +52,9 @@ pub(super) fn compare(
                 aspect: &aspect,
             };
             let intended = INTENDED.iter().find(|row| (row.applies)(&case)).map(|row| row.case);
+            if intended.is_none() && is_loss_in_reference(&aspect) {
+                continue;
+            }
             let (when, Probe { client, frontend, protocol, family, size, .. }) =
                 (["before", "after"][phase], probe);
             let text = format!(
@@ -61,6 +66,14 @@ pub(super) fn compare(
         }
     }
     differences
+}
+
+/// Whether both clusters reached the same backends, and only the reference also had a timeout.
+fn is_loss_in_reference(aspect: &Aspect) -> bool {
+    let Aspect::Outcomes { kube_proxy, ours } = aspect else { return false };
+    let mut answered = kube_proxy.clone();
+    answered.remove(&Seen::Failed(Outcome::TimedOut));
+    ours.iter().all(|seen| seen.backend().is_some()) && outcomes(&answered) == outcomes(ours)
 }
 
 /// The aspects in which a probe differs, each with its phase. `eligible` is the reference without session affinity.

@@ -59,6 +59,17 @@ pub(super) struct Case<'a> {
     pub(super) aspect: &'a Aspect,
 }
 
+impl Case<'_> {
+    /// The node whose address the client connects to.
+    fn addressed_node(&self) -> Option<usize> {
+        match self.probe.frontend {
+            Frontend::ClusterIp => None,
+            Frontend::NodePort(node) => Some(node),
+            Frontend::ExternalIp => self.before.at_node.map(|(node, _)| node),
+        }
+    }
+}
+
 pub(super) struct Row {
     /// The first column of the table in the manual.
     pub(super) case: &'static str,
@@ -85,7 +96,10 @@ pub(super) const INTENDED: [Row; 14] = [
         case: "A pod connects to a load balancer with source ranges and the policy `Local`",
         applies: masquerades_a_pod,
     },
-    Row { case: "A node sends full-size TCP segments to its own NodePort", applies: clamps_the_mss },
+    Row {
+        case: "A node sends full-size TCP segments to a Service at its own address",
+        applies: clamps_the_mss,
+    },
     Row { case: "A fragmented IPv6 datagram passes a node's NAT", applies: delivers_fragments },
     Row { case: "An open UDP flow loses the last endpoint of its Service", applies: ends_a_udp_flow },
     Row {
@@ -143,11 +157,7 @@ fn hairpins_from_the_service_address(case: &Case<'_>) -> bool {
     let Aspect::Source { backend, kube_proxy: Source::NodeInPodCidr(_), ours } = case.aspect else {
         return false;
     };
-    let node = match case.probe.frontend {
-        Frontend::ClusterIp => None,
-        Frontend::NodePort(node) => Some(node),
-        Frontend::ExternalIp => case.before.at_node.map(|(node, _)| node),
-    };
+    let node = case.addressed_node();
     *backend == case.probe.client && (*ours == Source::Service || node.map(Source::Node) == Some(*ours))
 }
 
@@ -207,7 +217,7 @@ fn clamps_the_mss(case: &Case<'_>) -> bool {
     };
     // Beside us, kube-proxy translates the port. Whether it stalls depends on the path MTUs that the node has cached.
     let is_kube_proxy = matches!(case.setup, Setup::Beside(_));
-    (case.probe.protocol, case.probe.frontend) == (Protocol::Tcp, Frontend::NodePort(node))
+    (case.probe.protocol, case.addressed_node()) == (Protocol::Tcp, Some(node))
         && case.probe.size > FITS_MTU
         && match case.aspect {
             Aspect::Outcomes { kube_proxy, ours } => {

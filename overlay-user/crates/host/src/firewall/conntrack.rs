@@ -112,9 +112,9 @@ impl Flow {
                     && rule.address.map_or(local.contains(&ip), |address| address == ip)
             }
             RuleChange::Removed(rule) => {
-                self.translated == rule.to
-                    && self.original != rule.to
-                    && rule.address.is_none_or(|address| address == ip)
+                // A backend on this host may listen at the rule's own address and port.
+                let was_for_host = self.original != rule.to || local.contains(&ip);
+                self.translated == rule.to && rule.address.map_or(was_for_host, |address| address == ip)
             }
         }
     }
@@ -168,6 +168,17 @@ mod tests {
                 expected,
                 "{original} to {translated}"
             );
+        }
+    }
+
+    #[test]
+    fn a_flow_to_a_removed_backend_at_the_frontend_is_stale() {
+        let to = "10.88.0.1:53".parse::<SocketAddr>().expect("a socket address");
+        let flow = Flow { original: to, translated: to };
+        for (address, expected) in [(None, true), (Some(to.ip()), true), (Some([192, 0, 2, 1].into()), false)]
+        {
+            let rule = Translation { protocol: Protocol::Udp, address, port: 53, to, from: None };
+            assert_eq!(flow.is_stale(&RuleChange::Removed(rule), &[to.ip()].into()), expected, "{address:?}");
         }
     }
 }
