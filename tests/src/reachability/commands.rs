@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     containers::{Attachment, CONTAINERS, Container, PORT, PUBLISHED_PORT},
-    intent::{Intent, Policies, Policy, SERVICE},
+    intent::{Intent, OF_LABELS, Policies, Policy, SELECTORS, SERVICE},
     setup::{Setup, TIMEOUT},
     verify::{Situation, Verifier, items},
 };
@@ -55,7 +55,8 @@ pub(super) fn round(
     commands: &[Command],
 ) -> Result<()> {
     verifier.attachment = attachment;
-    let mut round = Round { setup, verifier, random, intent: Intent::default(), multicast: true };
+    let intent = Intent { of_labels: setup.has_labels().then_some(OF_LABELS), ..Intent::default() };
+    let mut round = Round { setup, verifier, random, intent, multicast: true };
     round.begin()?;
     for command in commands {
         round.step(*command).with_context(|| format!("{command:?} with {attachment:?}"))?;
@@ -102,7 +103,9 @@ impl Round<'_> {
         }
         println!("{command:?}: container {}, host {host}", container.name);
         self.verifier.steps += 2;
-        self.intent.policies.insert(policy.clone(), Policy::random(&mut self.random, named));
+        let selector =
+            SELECTORS[if self.setup.has_labels() { self.verifier.steps % SELECTORS.len() } else { 0 }];
+        self.intent.policies.insert(policy.clone(), Policy::random(&mut self.random, named, selector));
         self.setup.set_policy(host, &policy, &self.intent.policies)?;
         self.verify(Situation::Changed)?;
         match command {

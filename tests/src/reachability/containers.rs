@@ -1,5 +1,7 @@
 //! The network and the containers of every set-up.
 
+use super::intent::OF_LABELS;
+
 /// The subnet of the network, whose name is blue.
 pub const SUBNET: &str = "10.1.0.0/16";
 /// The target of all host ports and published ports, and the only port that rules name.
@@ -17,6 +19,20 @@ impl Container {
     /// The flag for its host port and a space, or nothing.
     pub fn publish_flag(self) -> String {
         self.host_port.map(|port| format!("--publish={port}:{PORT} ")).unwrap_or_default()
+    }
+
+    /// The flags for its labels, which make it a service of the Compose project `reach`.
+    pub fn label_flags(self) -> Vec<String> {
+        let of_compose = ["project=reach", &format!("service={}", self.name), "config-hash=1"]
+            .map(|it| format!("com.docker.compose.{it}"));
+        let rule = (self.name == OF_LABELS.subject)
+            .then(|| format!("overlay.{}={}", OF_LABELS.key(), OF_LABELS.rule()));
+        of_compose
+            .into_iter()
+            .chain(rule)
+            .chain([format!("name={}", self.name)])
+            .map(|it| format!("--label={it}"))
+            .collect()
     }
 
     /// Whether it is also on the bridge of another driver.

@@ -9,6 +9,18 @@ use super::containers::{CONTAINERS, PORT};
 /// The service that an operator manages.
 pub(super) const SERVICE: &str = "web";
 
+/// The prefixes that select a container: by its name, and by the labels of `Container::label_flags`.
+pub(super) const SELECTORS: [&str; 3] = ["endpoint:", "container-label:name=", "compose:reach/"];
+/// The policy of those labels.
+pub(super) const OF_LABELS: Policy = Policy {
+    subject: "c2",
+    peer: "c3",
+    selector: SELECTORS[2],
+    allows: false,
+    is_ingress: true,
+    has_port: true,
+};
+
 pub type Policies = BTreeMap<String, Policy>;
 
 /// A policy with one rule. It names containers, or the service.
@@ -16,6 +28,7 @@ pub type Policies = BTreeMap<String, Policy>;
 pub struct Policy {
     pub subject: &'static str,
     peer: &'static str,
+    selector: &'static str,
     allows: bool,
     is_ingress: bool,
     has_port: bool,
@@ -23,13 +36,13 @@ pub struct Policy {
 
 impl Policy {
     /// A policy whose subject or peer is `name`.
-    pub(super) fn random(random: &mut Random, name: &'static str) -> Self {
+    pub(super) fn random(random: &mut Random, name: &'static str, selector: &'static str) -> Self {
         let others = CONTAINERS.map(|container| container.name).into_iter().filter(|other| *other != name);
         let other = random.choose(others.collect(), 1)[0];
         let [is_subject, is_ingress, has_port] = [(); 3].map(|()| random.below(2) == 0);
         let (subject, peer) = if is_subject { (name, other) } else { (other, name) };
         // Masquerading defeats only deny rules.
-        Self { subject, peer, allows: random.below(3) == 0, is_ingress, has_port }
+        Self { subject, peer, selector, allows: random.below(3) == 0, is_ingress, has_port }
     }
 
     /// The name of its flag or label, such as `deny-from`.
@@ -48,7 +61,7 @@ impl Policy {
 
     /// The flags of `overlay policy add`.
     pub(super) fn flags(&self) -> [String; 2] {
-        let kind = |name| if name == SERVICE { "" } else { "endpoint:" };
+        let kind = |name| if name == SERVICE { "" } else { self.selector };
         [
             format!("--for={}{}", kind(self.subject), self.subject),
             format!("--{}={}{}", self.key(), kind(self.peer), self.rule()),
@@ -59,6 +72,7 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Intent {
     pub(super) policies: Policies,
+    pub(super) of_labels: Option<Policy>,
     /// The backend behind the published port. At most one, so that a connection there has one verdict.
     pub(super) backend: Option<&'static str>,
     /// The current and the drained backends.
@@ -84,22 +98,24 @@ impl Intent {
 
     fn passes(&self, own: &str, peer: &str, port: u16, is_ingress: bool) -> bool {
         let rules = |allows| {
-            self.policies.values().filter(move |policy| {
+            self.policies.values().chain(&self.of_labels).filter(move |policy| {
                 (policy.allows, policy.is_ingress) == (allows, is_ingress)
-                    && self.matches(policy.subject, own, false)
+                    && self.matches(policy, policy.subject, own, false)
             })
         };
         let applies = |policy: &Policy| {
-            self.matches(policy.peer, peer, policy.allows) && (!policy.has_port || port == PORT)
+            self.matches(policy, policy.peer, peer, policy.allows) && (!policy.has_port || port == PORT)
         };
         !rules(false).any(applies) && (rules(true).next().is_none() || rules(true).any(applies))
     }
 
-    fn matches(&self, written: &str, name: &str, allows: bool) -> bool {
+    fn matches(&self, policy: &Policy, written: &str, name: &str, allows: bool) -> bool {
         match written {
             SERVICE if allows => self.backend == Some(name),
             SERVICE => self.restricted.contains(name),
-            _ => written == name && !(allows && self.renamed == Some(name)),
+            _ => {
+                written == name && !(allows && policy.selector == SELECTORS[0] && self.renamed == Some(name))
+            }
         }
     }
 }

@@ -79,6 +79,10 @@ pub trait Setup {
     fn is_orchestrated(&self) -> bool {
         false
     }
+    /// Whether the containers have their `label_flags`.
+    fn has_labels(&self) -> bool {
+        false
+    }
     /// Applies the policies, of which this one has changed.
     fn set_policy(&mut self, host: usize, name: &str, policies: &Policies) -> Result<()> {
         let mut command = self.hosts().overlay(host);

@@ -1,4 +1,4 @@
-//! Standalone engines, with policies from the command line.
+//! Standalone engines, with policies from the command line and from labels.
 
 use std::path::PathBuf;
 
@@ -47,7 +47,12 @@ impl Engines {
 
     fn start(&self, container: Container) -> Result<()> {
         let (Container { name, host, .. }, publish) = (container, container.publish_flag());
-        self.docker(host, &format!("create --name {name} --label {name} --stop-timeout 0 --network blue {publish}{BUSYBOX} sleep 1000000"))?;
+        let rest = format!(
+            "--name {name} --label {name} --stop-timeout 0 --network blue {publish}{BUSYBOX} sleep 1000000"
+        );
+        let labels = container.label_flags();
+        let words = ["create"].into_iter().chain(labels.iter().map(String::as_str)).chain(rest.split(' '));
+        self.standalone.docker(host, &words.collect::<Vec<_>>())?;
         if container.is_bridged(self.attachment) {
             self.docker(host, &format!("network connect another {name}"))?;
         }
@@ -62,6 +67,10 @@ impl Engines {
 impl Setup for Engines {
     fn hosts(&self) -> &dyn Hosts {
         &self.standalone.lab
+    }
+
+    fn has_labels(&self) -> bool {
+        true
     }
 
     fn netns(&self, container: Container) -> Result<PathBuf> {
