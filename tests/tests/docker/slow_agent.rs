@@ -13,12 +13,14 @@ use crate::{
 };
 
 /// Stops the agent, and creates a network and a service of this name. Returns the agent's PID once the allocation has failed.
-fn fail_allocation(lab: &DockerLab, name: &str) -> Result<String> {
+fn fail_allocation(lab: &DockerLab, name: &str, vni: u32) -> Result<String> {
     let manager = lab.manager()?;
     until("the agent responds", CONVERGE_TIMEOUT, || overlay(manager, &["network", "list"]))?;
     let agent = process(manager, AGENT)?;
     manager.run(&["kill", "-STOP", &agent])?;
-    let failure = format!("Failed allocation for network {}", lab.network_create(name, &[])?);
+    // Only an allocation with a VNI waits for the agent.
+    let network = lab.network_create(name, &["-o", &format!("vni={vni}")])?;
+    let failure = format!("Failed allocation for network {network}");
     lab.service_create(name, name, &[], &[WEB])?;
     until("the allocation fails", 2 * CONVERGE_TIMEOUT, || {
         ensure!(manager.log().contains(&failure), "the manager has not logged that");
@@ -34,11 +36,11 @@ fn tasks_start_once_the_agent_responds_or_the_plugin_restarts() -> Result<()> {
     }
     let lab = lab("slow", 1, true)?;
     let manager = lab.manager()?;
-    let agent = fail_allocation(&lab, "first")?;
+    let agent = fail_allocation(&lab, "first", 7001)?;
     manager.run(&["kill", "-CONT", &agent])?;
     lab.wait_tasks("first", 1)?;
 
-    let agent = fail_allocation(&lab, "second")?;
+    let agent = fail_allocation(&lab, "second", 7002)?;
     kill(manager, PLUGIN)?;
     let _may_have_exited = manager.run(&["kill", "-KILL", &agent]);
     lab.wait_tasks("second", 1)?;

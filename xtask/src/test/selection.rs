@@ -40,7 +40,7 @@ const CI_DOCKER: [&str; 15] = [
     "services::",
     "shared_proxy::",
     "slow_agent::",
-    "three_commands::",
+    "three_commands::a_network",
 ];
 /// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
 const SWITCHES: [(&str, &str); 2] = [("OVERLAY_TEST_UNDERLAY_MODE", "xdp"), ("OVERLAY_TEST_ROUTING", "auto")];

@@ -3,6 +3,7 @@
 //! Every request is idempotent and may arrive after a crash of either side. Deletions that fail are retried later,
 //! since the engine does not repeat them.
 
+mod allocation;
 mod endpoint;
 mod engine_state;
 mod guard;
@@ -24,11 +25,11 @@ use std::{
 };
 
 use ipnet::IpNet;
-use tokio::sync::watch;
+use overlay_api::types::NetworkCreate;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::network::network_of;
-use self::{engine_state::BuiltinVnis, problems::Problems};
+use self::problems::Problems;
 use super::{
     agent::{AgentApi, AgentError},
     engine::Dockerd,
@@ -71,8 +72,12 @@ pub(super) struct Driver<A> {
     /// Whether the agent encrypts a network whose options do not say.
     encrypts_by_default: bool,
     problems: Mutex<Problems>,
-    /// The VNIs of Docker's own overlay networks, as last listed by the engine; `None` before its first list.
-    builtin_vnis: watch::Sender<Option<BuiltinVnis>>,
+    /// The allocated networks that the cluster does not have yet.
+    allocated: Mutex<BTreeMap<String, NetworkCreate>>,
+    /// Set after each allocation.
+    pub(super) allocations: Part<()>,
+    /// The names of Docker's own overlay networks by VNI, as last listed by the engine.
+    builtin_vnis: Mutex<BTreeMap<u32, String>>,
     /// The endpoints of running containers, as last reported by the engine; `None` before its first report.
     running: Mutex<Option<BTreeSet<String>>>,
     /// The network that the latest request for each pool has named, until the engine creates that network.
@@ -104,7 +109,9 @@ impl<A: AgentApi> Driver<A> {
             store: Mutex::new(store),
             encrypts_by_default: false,
             problems: Mutex::default(),
-            builtin_vnis: watch::Sender::new(None),
+            allocated: Mutex::default(),
+            allocations: Part::default(),
+            builtin_vnis: Mutex::default(),
             running: Mutex::default(),
             pool_names: Mutex::default(),
             data_path: Mutex::default(),
@@ -165,6 +172,7 @@ impl<A: AgentApi> Driver<A> {
     /// Clears the state after the engine has left its swarm. Networks are kept: the engine may still have them and will
     /// not create them again.
     pub(super) fn forget(&self) {
+        self.allocated().clear();
         let Content { networks, images, .. } = self.read(Content::clone);
         if let Err(error) =
             self.update(|content| *content = Content { networks, images, ..Content::default() })

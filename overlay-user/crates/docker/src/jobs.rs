@@ -1,5 +1,6 @@
 //! The background work. Each job compares the cluster with one part of the snapshot.
 
+mod allocated;
 mod leadership;
 mod lost;
 mod managers;
@@ -46,6 +47,7 @@ pub(super) fn start(driver: &Arc<Driver<impl AgentApi>>) {
     if driver.scope() == Scope::Cluster {
         return spawn::<projects::ListProjects>(driver, inventory, None);
     }
+    spawn::<allocated::Allocated>(driver, &driver.allocations, None);
     spawn::<watch::WatchEndpoints>(driver, always, None);
     spawn::<watch::ListSwarm>(driver, swarm_events, None);
     spawn::<services::Services>(driver, swarm, Some(swarm_events));

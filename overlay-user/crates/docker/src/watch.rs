@@ -73,7 +73,7 @@ impl Job for ListHost {
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, _: &mut Turn<()>) -> Result<Next> {
         let (listed, last) = (Instant::now(), driver.snapshot.host.current());
         let networks = driver.engine.networks().await?;
-        driver.set_builtin_vnis(listed, builtin_vnis(&networks));
+        driver.set_builtin_vnis(builtin_vnis(&networks));
         let daemon = last.as_ref().map_or_else(DaemonConfig::read, |last| last.daemon.clone());
         let mut view = HostView { listed, networks, containers: [].into(), daemon };
         let running = driver.engine.containers(&[]).await?;

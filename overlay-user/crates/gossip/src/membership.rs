@@ -31,5 +31,6 @@ mod tests;
 mod vni;
 
 #[doc(hidden)]
+pub use self::vni::free_vni;
 pub use crate::deprecated::membership::*;
 pub use overlay_model::cluster::error;

@@ -85,7 +85,8 @@ impl Side {
             file["networks"][name] = network;
         }
         for (index, name) in SERVICES.into_iter().enumerate() {
-            let mut service = json!({ "build": ".", "hostname": format!("host-{name}"), "restart": "always", "stop_grace_period": "0s" });
+            let mut service =
+                json!({ "build": ".", "hostname": format!("host-{name}"), "restart": "always" });
             let joined = if chance(3) { vec![0, 1] } else { vec![usize::from(chance(2))] };
             // The last service is scaled, so it has nothing that only one container can have.
             let is_single = index + 1 < SERVICES.len();

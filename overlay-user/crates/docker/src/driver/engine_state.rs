@@ -9,24 +9,17 @@ use std::{
 
 use overlay_api::types::BuiltinNetwork;
 use overlay_util::words::quoted;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::{Driver, DriverError, DriverResult, Scope};
 use crate::{
     agent::AgentApi,
+    engine::builtin_vnis,
     wire::{Discovered, NODE_DISCOVERY},
 };
 
 /// How long a request waits for a current list of the engine's networks. An engine that is starting serves none.
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The VNIs that Docker's own overlay driver uses.
-pub(super) struct BuiltinVnis {
-    /// When the list was requested.
-    listed: Instant,
-    /// The name of each VNI's network.
-    networks: BTreeMap<u32, String>,
-}
 
 impl<A: AgentApi> Driver<A> {
     /// Handles a discovered swarm node. For this host, the node's address is the data path address.
@@ -44,39 +37,35 @@ impl<A: AgentApi> Driver<A> {
         *self.data_path.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the networks of Docker's own overlay driver by VNI, from a list that was requested at `listed`.
-    pub(crate) fn set_builtin_vnis(&self, listed: Instant, networks: BTreeMap<u32, String>) {
-        self.builtin_vnis.send_replace(Some(BuiltinVnis { listed, networks }));
+    /// Records the networks of Docker's own overlay driver by VNI.
+    pub(crate) fn set_builtin_vnis(&self, networks: BTreeMap<u32, String>) {
+        *self.builtin_vnis.lock().unwrap_or_else(PoisonError::into_inner) = networks;
     }
 
     pub(crate) fn builtin_networks(&self) -> Vec<BuiltinNetwork> {
-        let known = self.builtin_vnis.borrow();
-        known
-            .iter()
-            .flat_map(|known| known.networks.clone())
-            .map(|(vni, name)| BuiltinNetwork { name, vni })
-            .collect()
+        let known = self.builtin_vnis.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        known.into_iter().map(|(vni, name)| BuiltinNetwork { name, vni }).collect()
     }
 
     /// Refuses a VNI that a network of Docker's own overlay driver has: our programs would take its packets.
     pub(super) async fn check_vni(&self, vni: Option<u32>) -> DriverResult<()> {
         let Some(vni) = vni else { return Ok(()) };
-        // That network may be only milliseconds old, so have the background task list the networks again.
-        let (now, mut known) = (Instant::now(), self.builtin_vnis.subscribe());
-        self.snapshot.host_events.touch();
-        let is_current =
-            |known: &Option<BuiltinVnis>| known.as_ref().is_some_and(|known| known.listed >= now);
-        if timeout(LIST_TIMEOUT, known.wait_for(is_current)).await.is_err() {
+        // That network may be only milliseconds old.
+        if self.snapshot.host_events.current().is_some()
+            && let Ok(Ok(networks)) = timeout(LIST_TIMEOUT, self.engine.networks()).await
+        {
+            self.set_builtin_vnis(builtin_vnis(&networks));
+        } else {
             tracing::warn!(
                 vni,
                 "the engine does not list its networks; checking the VNI against the last list"
             );
         }
-        let owner = known.borrow().as_ref().and_then(|known| known.networks.get(&vni).cloned());
+        let owner = self.builtin_networks().into_iter().find(|network| network.vni == vni);
         owner.map_or(Ok(()), |owner| {
             Err(DriverError::Refused(format!(
                 "VNI {vni} belongs to network {} of Docker's overlay driver; choose another, or leave out the option",
-                quoted(&owner)
+                quoted(&owner.name)
             )))
         })
     }

@@ -1,9 +1,6 @@
-//! Allocating, creating and deleting networks.
+//! Creating and deleting networks on this host.
 
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    time::Duration,
-};
+use std::{net::IpAddr, time::Duration};
 
 use ipnet::IpNet;
 use overlay_api::types::{NetworkCreate, NetworkInfo};
@@ -14,10 +11,10 @@ use super::{Driver, DriverError, DriverResult, Scope, driver_error};
 use crate::{
     agent::{AgentApi, AgentError},
     ipam::no_subnet,
-    options::{Options, swarm},
+    options::Options,
     requests::honoured,
     store::{Network, PendingDelete},
-    wire::{ADDRESS_SPACE, AllocateNetwork, Allocated, CreateNetwork, ENABLE_IPV6, NetworkRequest, Pool},
+    wire::{ADDRESS_SPACE, CreateNetwork, ENABLE_IPV6, NetworkRequest, Pool},
 };
 
 /// How long a node waits to learn of a network that the manager has just allocated.
@@ -25,78 +22,7 @@ const GOSSIP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<A: AgentApi> Driver<A> {
-    /// Creates a network for the whole swarm. The returned options pass its VNI to every node.
-    pub(crate) async fn allocate_network(&self, request: AllocateNetwork) -> DriverResult<Allocated> {
-        let network = request.network_id.clone();
-        let done = self.allocate(request).await;
-        self.set_refusal(network, done.as_ref().err());
-        done
-    }
-
-    async fn allocate(&self, mut request: AllocateNetwork) -> DriverResult<Allocated> {
-        let existing = self.find_network(&request.network_id).await?;
-        let options = self.translate_options(&mut request, existing.as_ref())?;
-        if options.dns {
-            return Err(DriverError::Refused(
-                "option \"dns\": Docker resolves the names of a swarm itself; leave it out".into(),
-            ));
-        }
-        let create = network_of(&request.network_id, &options, &request.ipv4_data, &request.ipv6_data)?;
-        if existing.is_none() {
-            self.check_vni(create.vni).await?;
-            self.check_predecessors(&create).await?;
-        }
-        let pools: Vec<IpNet> = parsed(&create.subnets).collect();
-        self.update(|content| content.allocations.allocated(&request.network_id, &pools))?;
-        let network = self.ensure(&create).await?;
-        let mut options = request.options;
-        options.insert("vni".to_owned(), network.vni.to_string());
-        Ok(Allocated { options })
-    }
-
-    /// Fails while a removed network still has the VNI or the subnet, as after `docker stack rm` until its tasks have
-    /// stopped. The swarm is then made to repeat the allocation.
-    async fn check_predecessors(&self, create: &NetworkCreate) -> DriverResult<()> {
-        self.delete_pending().await;
-        for pending in self.read(|content| content.pending_deletes.clone()) {
-            let PendingDelete::Network(name) = pending else { continue };
-            let Some(old) = self.find_network(&name).await? else { continue };
-            let overlaps =
-                |new: IpNet| parsed(&old.subnets).any(|old| old.contains(&new) || new.contains(&old));
-            if create.vni == Some(old.vni) || create.egress && parsed(&create.subnets).any(overlaps) {
-                return Err(DriverError::Unavailable(format!(
-                    "the removed network {} still has containers, and the same VNI or subnet; wait until they have stopped",
-                    quoted(old.label.as_ref().unwrap_or(&name))
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Rewrites the options of Docker's overlay driver in a request, and parses the result.
-    fn translate_options(
-        &self,
-        request: &mut AllocateNetwork,
-        existing: Option<&NetworkInfo>,
-    ) -> DriverResult<Options> {
-        let read = |request: &AllocateNetwork| {
-            let texts = request.options.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            Options::read(texts).map_err(|refusal| DriverError::Refused(refusal.message))
-        };
-        swarm::normalize_encrypted(&mut request.options);
-        let is_encrypted = read(request)?.encrypted.unwrap_or(self.encrypts_by_default);
-        let vtep = self.data_path().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        // Each new leader allocates all networks again. One from a version that subtracted nothing keeps its MTU.
-        let is_kept = |mtu: u16| existing.is_some_and(|existing| existing.mtu.is_none_or(|own| own > mtu));
-        if let Some(mtu) =
-            swarm::endpoint_mtu(&request.options, vtep, is_encrypted).filter(|mtu| !is_kept(*mtu))
-        {
-            request.options.insert("mtu".to_owned(), mtu.to_string());
-        }
-        read(request)
-    }
-
-    async fn find_network(&self, name: &str) -> DriverResult<Option<NetworkInfo>> {
+    pub(super) async fn find_network(&self, name: &str) -> DriverResult<Option<NetworkInfo>> {
         match self.agent.network(name).await {
             Ok(network) => Ok(Some(network)),
             Err(AgentError::Missing(_)) => Ok(None),
@@ -115,13 +41,6 @@ impl<A: AgentApi> Driver<A> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Ok(())
-    }
-
-    /// Deletes a network from the whole swarm.
-    pub(crate) async fn free_network(&self, request: NetworkRequest) -> DriverResult<()> {
-        self.schedule_delete(PendingDelete::Network(request.network_id), |_| {})?;
-        self.delete_pending().await;
         Ok(())
     }
 
@@ -251,10 +170,6 @@ impl<A: AgentApi> Driver<A> {
     }
 }
 
-fn parsed(subnets: &[String]) -> impl Iterator<Item = IpNet> {
-    subnets.iter().filter_map(|subnet| subnet.parse().ok())
-}
-
 /// Builds the cluster network for the engine's pools and options.
 pub(crate) fn network_of(
     name: &str,
@@ -291,7 +206,7 @@ pub(crate) fn network_of(
 }
 
 /// Returns the existing network if it satisfies the request.
-fn check_compatible(existing: &NetworkInfo, desired: &NetworkCreate) -> DriverResult<NetworkInfo> {
+pub(super) fn check_compatible(existing: &NetworkInfo, desired: &NetworkCreate) -> DriverResult<NetworkInfo> {
     let read = |ips: &[String]| -> Vec<IpAddr> { ips.iter().filter_map(|ip| ip.parse().ok()).collect() };
     let (known, request) = (read(&existing.gateways), read(&desired.gateways));
     // An engine may request only some subnets, as on a host without IPv6.

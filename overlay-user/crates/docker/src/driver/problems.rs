@@ -25,11 +25,12 @@ pub(super) struct Problems {
 impl<A: AgentApi> Driver<A> {
     /// All problems, each once, and the notes last. Forgets the refused networks that the engine no longer has.
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let mut problems = self.lock_problems();
+        let (mut allocated, mut problems) = (self.allocated(), self.lock_problems());
         if let Some(view) = self.snapshot.host.current() {
-            problems
+            let gone = problems
                 .refused
-                .retain(|network, (_, at)| *at >= view.listed || view.networks.contains_key(network));
+                .extract_if(.., |id, (_, at)| *at < view.listed && !view.networks.contains_key(id));
+            gone.for_each(|(id, _)| _ = allocated.remove(&id));
         }
         let refused = problems.refused.iter().map(|(network, (why, _))| {
             let message = format!("Docker network {} cannot be created: {why}", quoted(network));
@@ -64,6 +65,10 @@ impl<A: AgentApi> Driver<A> {
             Some(DriverError::Unavailable(_)) | None => self.lock_problems().refused.remove(&network),
         };
         self.snapshot.host_events.touch();
+    }
+
+    pub(super) fn is_refused(&self, network: &str) -> bool {
+        self.lock_problems().refused.contains_key(network)
     }
 
     fn lock_problems(&self) -> MutexGuard<'_, Problems> {

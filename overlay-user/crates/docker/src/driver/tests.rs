@@ -13,8 +13,8 @@ use super::*;
 use crate::{
     ipam::{PoolRequest, RequestPool},
     wire::{
-        ADDRESS_SPACE, AllocateNetwork, CreateEndpoint, CreateNetwork, ENABLE_IPV6, EndpointRequest, GENERIC,
-        Interface, NetworkRequest, Pool,
+        ADDRESS_SPACE, AllocateNetwork, Allocated, CreateEndpoint, CreateNetwork, ENABLE_IPV6,
+        EndpointRequest, GENERIC, Interface, NetworkRequest, Pool,
     },
 };
 
@@ -23,6 +23,14 @@ type Tested = Driver<std::sync::Arc<Fake>>;
 fn driver(dir: &Path, scope: Scope) -> (std::sync::Arc<Fake>, Tested) {
     let fake = std::sync::Arc::new(Fake::default());
     (fake.clone(), Driver::new(fake, scope, Store::open(dir).expect("a store")))
+}
+
+impl Tested {
+    async fn allocate_and_create(&self, request: AllocateNetwork) -> DriverResult<Allocated> {
+        let allocated = self.allocate_network(request).await;
+        assert!(!self.create_allocated().await);
+        allocated
+    }
 }
 
 fn pool() -> Vec<Pool> {
@@ -64,16 +72,16 @@ async fn a_swarm_network_is_created_once_and_returns_its_vni() {
         ipv4_data: pool(),
         ipv6_data: Vec::new(),
     };
-    let allocated = driver.allocate_network(request()).await.expect("made");
-    let expected =
-        [("mtu", "1400"), ("vni", "1048700")].map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let allocated = driver.allocate_and_create(request()).await.expect("made");
+    let chosen = &*fake.state().networks[0].vni.to_string();
+    let expected = [("mtu", "1400"), ("vni", chosen)].map(|(key, value)| (key.to_owned(), value.to_owned()));
     assert_eq!(allocated.options, expected.into());
-    driver.allocate_network(request()).await.expect("the same again");
+    driver.allocate_and_create(request()).await.expect("the same again");
     assert_eq!(fake.state().networks.len(), 1);
     assert_eq!(fake.state().networks[0].gateways, ["10.1.0.1"]);
-    driver.create_network(vni("1048700")).await.expect("same VNI");
+    driver.create_network(vni(chosen)).await.expect("same VNI");
     let other = driver.create_network(vni("7")).await.expect_err("different VNI");
-    assert!(other.to_string().contains("VNI 1048700"), "{other}");
+    assert!(other.to_string().contains(chosen), "{other}");
     driver.free_network(NetworkRequest { network_id: "n1".into() }).await.expect("deleted");
     driver.free_network(NetworkRequest { network_id: "n1".into() }).await.expect("deleted already");
     assert!(fake.state().networks.is_empty());
@@ -253,8 +261,9 @@ async fn without_a_swarm_a_network_needs_cluster_ipam() {
     own.ipv4_data[0].address_space = ADDRESS_SPACE.into();
     driver.create_network(own).await.expect("made");
     assert_eq!(fake.state().networks[0].name, "blue");
-    // A network that is still in use is not deleted.
+    // The engine deletes only a network without endpoints, so the driver has missed the deletion of this one.
     driver.create_endpoint(endpoint("e1", "10.1.0.3/24")).await.expect("made");
     driver.delete_network(NetworkRequest { network_id: "n1".into() }).await.expect("forgotten");
-    assert_eq!(fake.state().networks.len(), 1);
+    assert_eq!(fake.state().endpoints.len(), 0);
+    assert_eq!(fake.state().networks.len(), 0);
 }

@@ -5,18 +5,21 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::quoted;
+use tokio::time::Instant;
 
 use crate::{
     agent::AgentApi,
     driver::Driver,
     engine::Container,
-    runner::{Job, Next, Turn},
+    runner::{Job, Next, RESYNC_INTERVAL, Turn},
 };
 
 #[derive(Default)]
 pub(super) struct Restarts {
     /// The number of outages that are repaired. The driver's start follows one too.
     outages: Option<u64>,
+    /// When the last of them has ended. No event follows a failed restart, so only a later list may show it.
+    ended: Option<Instant>,
     /// The stopped containers by ID, each with the error of its restart.
     stopped: BTreeMap<String, Option<String>>,
 }
@@ -34,8 +37,9 @@ impl Job for Restarts {
         let (outages, mut ours) = (Some(driver.outages()), host.networks.clone());
         if self.outages != outages {
             driver.agent().nodes().await?;
-            self.stopped.clear();
+            *self = Self { outages, ended: Some(Instant::now()), stopped: BTreeMap::new() };
         }
+        let is_recent = self.ended.is_some_and(|ended| ended.elapsed() < 2 * RESYNC_INTERVAL);
         driver.read(|content| ours.retain(|id, _| content.networks.contains_key(id)));
         let (mut stopped, mut problems) = (BTreeMap::new(), Vec::new());
         for container in turn.view.as_slice() {
@@ -48,7 +52,10 @@ impl Job for Restarts {
                 None => driver.engine.restart_error(container).await?,
             };
             if let Some(error) = &error {
-                if self.outages != outages && driver.engine.start(container).await.is_ok() {
+                if is_recent
+                    && !self.stopped.contains_key(&container.id)
+                    && driver.engine.start(container).await.is_ok()
+                {
                     tracing::info!(
                         container = container.name,
                         "started a container whose restart had failed"
@@ -61,7 +68,7 @@ impl Job for Restarts {
             }
             stopped.insert(container.id.clone(), error);
         }
-        *self = Self { outages, stopped };
+        self.stopped = stopped;
         turn.report(problems);
         Ok(Next::OnChange)
     }

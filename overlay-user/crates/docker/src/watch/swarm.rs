@@ -80,6 +80,10 @@ impl Job for ListSwarm {
             ports.0.send_replace(Listing::NoManager);
             return Ok(Next::After(POLLS.max));
         };
+        // The jobs would take that network for another driver's.
+        if driver.is_allocating() {
+            return Ok(Next::After(POLLS.min));
+        }
         if turn.is_woken || last.is_some_and(|last| last.services.served != view.services.served) {
             self.changed = Some(Instant::now());
         }

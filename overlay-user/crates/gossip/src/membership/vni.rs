@@ -8,7 +8,7 @@ use super::replicate::rank;
 const FIRST_VNI: u32 = 0x10_0000;
 
 /// Derives a VNI from a network's name. Every node picks the same one unless it is taken.
-pub(super) fn free_vni(name: &str, taken: impl Fn(Vni) -> bool) -> Option<Vni> {
+pub fn free_vni(name: &str, taken: impl Fn(Vni) -> bool) -> Option<Vni> {
     let span = Vni::MAX - FIRST_VNI;
     let from = (rank(name, "") % u64::from(span)) as u32;
     (0..span)

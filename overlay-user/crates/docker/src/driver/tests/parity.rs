@@ -2,7 +2,7 @@
 
 use overlay_api::types::{EndpointState, NodeState};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::*;
 
@@ -29,9 +29,9 @@ async fn dockers_mtu_option_is_the_underlays() {
         let dir = tempfile::tempdir().expect("a directory");
         let (fake, driver) = driver(dir.path(), Scope::Swarm);
         let driver = driver.encrypting_by_default(by_default);
-        let allocated = driver.allocate_network(allocate(options)).await.expect("made").options;
+        let allocated = driver.allocate_and_create(allocate(options)).await.expect("made").options;
         assert_eq!(fake.state().networks[0].mtu, Some(expected), "{options:?}");
-        let repeated = driver.allocate_network(allocate(options)).await.expect("the same");
+        let repeated = driver.allocate_and_create(allocate(options)).await.expect("the same");
         assert_eq!(repeated.options, allocated);
         fake.state().networks.clear();
         driver.create_network(create(json!({ GENERIC: allocated }))).await.expect("made again");
@@ -44,28 +44,46 @@ async fn a_network_of_an_earlier_version_keeps_its_mtu() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = driver(dir.path(), Scope::Swarm);
     driver.create_network(create(json!({ GENERIC: { MTU.0: MTU.1, "vni": "42" } }))).await.expect("made");
-    let allocated = driver.allocate_network(allocate(&[MTU, ("vni", "42")])).await.expect("restored");
+    let allocated = driver.allocate_and_create(allocate(&[MTU, ("vni", "42")])).await.expect("restored");
     assert_eq!((allocated.options.get("mtu"), fake.state().networks[0].mtu), (None, Some(1400)));
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_vni_of_a_builtin_network_is_refused_even_if_that_is_new() {
+#[tokio::test]
+async fn an_allocation_does_not_wait_for_the_agent() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = driver(dir.path(), Scope::Swarm);
-    driver.set_builtin_vnis(Instant::now(), BTreeMap::new());
-    let mut events = driver.snapshot.host_events.0.subscribe();
-    sleep(Duration::from_secs(1)).await;
-    let list = async {
-        events.changed().await.expect("open");
-        driver.set_builtin_vnis(Instant::now(), [(4097, "theirs".to_owned())].into());
-    };
-    let (refused, ()) = tokio::join!(driver.allocate_network(allocate(&[("vni", "4097")])), list);
-    let refused = refused.expect_err("it is taken");
+    fake.state().is_unavailable = true;
+    for id in ["kept", "freed"] {
+        driver
+            .allocate_network(AllocateNetwork { network_id: id.into(), ..allocate(&[]) })
+            .await
+            .expect("allocated");
+    }
+    assert!(driver.create_allocated().await && driver.is_allocating());
+    driver.free_network(NetworkRequest { network_id: "freed".into() }).await.expect("freed");
+    fake.state().is_unavailable = false;
+    assert!(!driver.create_allocated().await);
+    assert!(fake.state().networks.iter().map(|network| &network.name).eq(["kept"]));
+
+    let taken = fake.state().networks[0].vni.to_string();
+    driver.allocate_network(allocate(&[("vni", &taken)])).await.expect("allocated");
+    assert!(driver.create_allocated().await && !driver.is_allocating());
+    assert_eq!(driver.problems()[0].code, "network_refused");
+    fake.state().networks.clear();
+    assert!(!driver.create_allocated().await && driver.problems().is_empty());
+}
+
+#[tokio::test]
+async fn the_vni_of_a_builtin_network_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (fake, driver) = driver(dir.path(), Scope::Swarm);
+    driver.set_builtin_vnis([(4097, "theirs".to_owned())].into());
+    let refused = driver.allocate_network(allocate(&[("vni", "4097")])).await.expect_err("it is taken");
     assert!(refused.to_string().contains("VNI 4097 belongs to network \"theirs\""), "{refused}");
     assert!(fake.state().networks.is_empty());
-    driver.allocate_network(allocate(&[("vni", "4098")])).await.expect("it is free");
-    driver.set_builtin_vnis(Instant::now(), [(4098, "later".to_owned())].into());
-    driver.allocate_network(allocate(&[("vni", "4098")])).await.expect("a new leader restores it");
+    driver.allocate_and_create(allocate(&[("vni", "4098")])).await.expect("it is free");
+    driver.set_builtin_vnis([(4098, "later".to_owned())].into());
+    driver.allocate_and_create(allocate(&[("vni", "4098")])).await.expect("a new leader restores it");
 }
 
 #[tokio::test]
@@ -85,7 +103,7 @@ async fn join_returns_the_other_subnets_and_the_gateway_of_its_own() {
 async fn an_ipv6_pool_that_the_engine_picked_is_not_a_subnet() {
     let dir = tempfile::tempdir().expect("a directory");
     let (fake, driver) = driver(dir.path(), Scope::Swarm);
-    let allocated = driver.allocate_network(allocate(&[])).await.expect("made").options;
+    let allocated = driver.allocate_and_create(allocate(&[])).await.expect("made").options;
     let mut request = create(json!({ ENABLE_IPV6: true, GENERIC: allocated }));
     driver.create_network(request.clone()).await.expect("Docker 20.10 picks no pool");
     request.ipv6_data.push(subnet("fd12::/64", "fd12::1/64"));
