@@ -3,6 +3,9 @@
 //! Each has its own stack frame, and the verifier checks it once for all of its callers (`btf_prepare_func_args`). In
 //! return the kernel passes it only the packet and numbers, and takes back one number. `stage!` hides that behind an
 //! ordinary signature. Whatever does not fit a number passes through the `Context`.
+//!
+//! A stage with several outcomes returns an enum that `stage_enum!` defines. One that changes the packet takes
+//! `&mut Skb`.
 
 use core::mem::transmute;
 

@@ -3,6 +3,9 @@
 //! Each of the host's resources has a manager that owns its state, such as `underlay`, `endpoints` or `firewall`. A manager gets
 //! what it needs as arguments, and changes the kernel through `edge`. `wiring` connects the managers. The event loop here and the
 //! API handlers in `control` share the `Agent` behind one lock.
+//!
+//! The agent watches netlink for changes to devices, addresses, routes and neighbours. Changes are debounced for 20 ms,
+//! but a deleted device is handled at once. After lost messages the agent reads everything again.
 
 mod clock;
 mod configure;

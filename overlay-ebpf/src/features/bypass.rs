@@ -4,6 +4,17 @@
 //! turned off. Netfilter would take TCP segments and ICMP errors without a handshake for invalid, so they are forwarded
 //! here. It accepts any datagram, and can reassemble and fragment, so it gets the rest (`conntrack::bypass::add_alias`).
 //! With load balancing in TC, this module opens connections too, and forwards their datagrams.
+//!
+//! With `node.xdp_load_balancing`, a connection to a remote backend bypasses netfilter (`Connection::BYPASS`):
+//!
+//! 1. `xdp_underlay/balance.rs` finds the port in `PUBLISHED`, which mirrors our DNAT rules. It opens a connection that
+//!    translates the published port straight to the backend, and `transmit.rs` sends the packet with `XDP_TX`.
+//! 2. The backend's node sees no difference. On the ingress host, `bypass::reply` sends the reply from the host's port
+//!    to the client.
+//! 3. `bypass::from_client` in `from_underlay` handles the connection's packets that XDP passed on, and all once XDP is
+//!    off.
+//!
+//! With `node.tc_load_balancing`, `bypass::balance` in `full_ingress` opens and forwards such connections itself.
 
 pub(crate) mod admit;
 

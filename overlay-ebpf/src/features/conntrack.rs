@@ -1,8 +1,22 @@
 //! Connection tracking at an endpoint's port, for flows to VIPs, for the return path of external clients, and for
 //! network policy.
 //!
-//! `parse` derives a packet's key, `follow` finds its connection and updates the state, `open` creates one, and `nat`
-//! rewrites the packet. Packets that need none of this meet only a flag of their FDB entry.
+//! Packets that need none of this meet only a flag of their FDB entry.
+//!
+//! A connection has an entry per direction: the key is the tuple that arrives, and the value is the tuple to rewrite it
+//! to. `overlay_common::conntrack` has the states and their timeouts.
+//!
+//! 1. `conntrack::parse` derives the key. An ICMP error gets that of the packet that it quotes, and a later fragment
+//!    follows its first one.
+//! 2. `follow` finds the connection and updates its state. An expired entry counts as missing. A connection starts in
+//!    an LRU map, moves to `CONNECTIONS` once it is established (`table_full`), and moves back when it closes.
+//! 3. `open` creates a connection. If another one has the translated tuple, it gets another source port, from the whole
+//!    range (`no_source_port`).
+//! 4. `nat` changes addresses, ports and checksums, also inside ICMP errors.
+//!
+//! `CT_PORTS` flags the ports that have had entries, so the others skip the lookups. A thread of the agent deletes
+//! expired entries and those whose peer has left the cluster (`bpf/src/connections/sweep.rs`). `CT_SHARES` counts the
+//! connections of each port, so that none can fill the table.
 
 pub(crate) mod bypass;
 mod follow;

@@ -2,6 +2,15 @@
 //!
 //! The receiver finds the network by the destination address, and both MAC addresses in the tables. The sender routes a
 //! packet directly only if that gives the frame that VXLAN would have carried.
+//!
+//! 1. `direct::send` runs in place of encapsulation. The packet must be between the addresses of its two endpoints, and
+//!    its path's deadline in `DIRECT_PATHS` must not have passed. It then gets the nodes' MAC addresses and the mark.
+//! 2. `direct::receive` sees what the fast path declines. A route from the underlay gives the destination's network.
+//!    The frame must come from the MAC address of its source's node (`spoofed_direct`); it gets the endpoints' MAC
+//!    addresses back, and goes to `deliver`.
+//! 3. `to_underlay` drops unmarked packets between two addresses of such a network (`direct_from_host`).
+//!
+//! `probe/src/direct.rs` decides about the paths, and `agent/direct.rs` renews their deadlines.
 
 pub(crate) mod guard;
 pub(crate) mod probe;

@@ -1,4 +1,6 @@
 //! Reports drops and connections to the agent, with the start of their frames. It never waits for the agent.
+//!
+//! The ring buffer `EVENTS` has a rate limit. `agent/flows.rs` reads it in batches, and merges the events into flows.
 
 use overlay_common::{
     DropReason,

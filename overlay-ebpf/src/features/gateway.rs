@@ -4,6 +4,12 @@
 //! It replies to pings and forwards to routed networks as a router does: it decrements the TTL and sends ICMP errors
 //! for packets that it cannot forward (RFC 1812 section 5). Replies to an external client return to the host where the
 //! request entered. The gateway's MAC has its own FDB delivery type, so the gateway adds no cost to other frames.
+//!
+//! 1. `route` finds the destination in the same network or, through `ROUTES`, in a routed one. A ping of the gateway
+//!    gets its reply here.
+//! 2. The TTL is decremented, the MAC addresses are rewritten, and the frame is sent with the destination network's
+//!    VNI. A node with an endpoint in one of two routed networks is therefore a member of both.
+//! 3. A packet that cannot be forwarded becomes an ICMP error (`not_routed`, `ttl_exceeded`, `too_big`, `for_gateway`).
 
 mod echo;
 mod fast_path;

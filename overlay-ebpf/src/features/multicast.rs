@@ -7,6 +7,16 @@
 //!
 //! IGMP and MLD messages go to the agent, which tracks memberships and announces them to the other nodes. They are not
 //! forwarded: a host that receives another's report may suppress its own (RFC 4541 section 2.1.1).
+//!
+//! 1. The destination selects the recipients: the whole network (broadcast, 224.0.0.0/24, `ff02::1`), the group's
+//!    members, or the agent (IGMP, MLD). The map `MCAST_GROUPS` lists local ports and VTEPs separately. A network with
+//!    multicast turned off has no broadcast entry there, and its frames other than ARP and neighbour discovery are
+//!    dropped (`bum`).
+//! 2. The sender's rate limit, in the map `MCAST_RATES`, is checked (`too_many_copies`).
+//!
+//! The programs pass IGMP and MLD messages to the agent through the ring buffer `MCAST_SNOOPED`. `agent/multicast.rs`
+//! feeds them to the state machine `multicast::Machine`, and transmits its queries and reports. The resulting listeners
+//! become part of the desired tables, and so reach `MCAST_GROUPS`.
 
 mod recipients;
 mod replicate;

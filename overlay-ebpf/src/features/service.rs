@@ -2,6 +2,13 @@
 //!
 //! This happens at the client's port, so the backend sees the client's address and replies may take any path. The
 //! connection table then remembers the choice.
+//!
+//! A VIP has an FDB entry of its own kind (`Fdb::SERVICE`), so a network without services pays no service lookup. A VIP
+//! in a routed network is reached through the gateway.
+//!
+//! `service::select` picks the backend of a new flow by a hash of its addresses and ports, or by the client's entry in
+//! `AFFINITY`. Without a backend, the client gets a RST or an ICMP error (`no_backend`). After a change of backends,
+//! each flow other than TCP checks in `SERVING`, at its next packet, that it may keep its own.
 
 mod published;
 mod reject;

@@ -3,6 +3,16 @@
 //!
 //! A program cannot allocate a packet. So a reply is the rewritten segment that it answers, and any other message is a
 //! clone of a container's segment, which is recirculated to its port and rewritten there.
+//!
+//! Only the programs `full_*` translate.
+//!
+//! 1. `translation::send` runs before encapsulation, for TCP of a port that has sent a GSO packet. It rewrites the
+//!    segment, or leaves it to VXLAN.
+//! 2. `translation::offer` sees the VXLAN packets that the slow path finds malformed, and `receive` the segments of
+//!    host connections. It restores the frame that VXLAN would have carried, and goes to `deliver`.
+//! 3. `guard` drops unmarked segments of a host connection (`segment_from_host`).
+//!
+//! `bpf/src/translation.rs` ends idle host connections, deletes old entries, and switches the programs.
 
 mod close;
 pub(crate) mod guard;

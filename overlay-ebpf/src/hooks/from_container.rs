@@ -2,6 +2,32 @@
 //!
 //! Checking and deciding each have a fast variant for common packets, in `fast_path`, and a slow one. Neither
 //! changes the packet before its decision is final.
+//!
+//! The slow path is `check` and `decide`, with these drop reasons:
+//!
+//! 1. `maps::port` finds the port by its interface index, and with it the VNI (`no_port`).
+//! 2. `owner::check` drops a frame that uses the port's allowed prefixes to claim an address with another owner in the
+//!    network. The source MAC address must be the port's (`spoofed_mac`), and the frame untagged (`vlan_tagged`).
+//!    `inner` parses the IP and transport headers. `check_source` checks the source IP address (`spoofed_ip`) and DHCP
+//!    server messages (`rogue_dhcp`).
+//! 3. ARP and ICMPv6 go to `neigh::local`, which checks the addresses in them (`spoofed_arp`, `spoofed_nd`,
+//!    `rogue_ra`). An ARP request or neighbour solicitation is rewritten into its reply from the maps, and sent back
+//!    through the port (`unknown_neigh`, `own_neigh`). A request for an unknown address is flooded to the endpoints
+//!    that may have additional addresses; without multicast, to the whole network if it has such an endpoint.
+//! 4. Multicast is replicated. For unicast, `maps::fdb` locates the destination (`unknown_mac`). The connection table,
+//!    a service or the gateway may change it. The packet is rewritten only once the destination is known to be
+//!    reachable and the packet to fit its path MTU.
+//! 5. **A local endpoint** gets IP frames by `bpf_redirect_peer`, directly into its namespace. Other frames go by
+//!    `bpf_redirect` through the veth. A frame never returns to its own port (`hairpin`).
+//! 6. **For a remote endpoint**, `transport::choose` selects VXLAN, WireGuard or direct routing, on the fast path too.
+//!    A `Tunnel` has the template of the outer header (`no_route`). A packet that exceeds the path MTU is rewritten
+//!    into an ICMP error for its sender (`too_big`). A frame of an encrypted network leaves through the WireGuard
+//!    device or not at all (`not_encrypted`).
+//! 7. `encap::send` completes the template: lengths, the inner TOS or traffic class, the IPv4 checksum, a UDP source
+//!    port from the flow hash, and the VNI. The UDP checksum, IP ID and flow label are 0, the TTL is 64, and DF is set.
+//! 8. The packet gets the outer headers (50 bytes over IPv4, 70 over IPv6) and an skb mark. It leaves through
+//!    `bpf_redirect_neigh`, which fills in the outer MAC addresses. The source port selects among the next hops of a
+//!    multipath route. Non-IP frames are recirculated once.
 
 mod check;
 mod decide;

@@ -1,4 +1,27 @@
 //! Frames from the underlay: checks that the sending VTEP belongs to the network, decapsulates, and delivers.
+//!
+//! The slow path has these steps and drop reasons:
+//!
+//! 1. `outer::read` selects untagged IPv4 or IPv6 packets to this host's MAC address, VTEP address and VXLAN port. All
+//!    others pass unchanged (`TC_ACT_UNSPEC`). UDP to the VTEP whose port cannot be read is dropped (`malformed`).
+//! 2. Lengths, the IPv4 checksum, IP options and the VXLAN flags are checked (`malformed`, `outer_fragment`). Up to
+//!    four IPv6 extension headers are removed: hop-by-hop options, destination options and atomic fragments (RFC 6946).
+//! 3. `maps::member` checks with one lookup that the sender belongs to the VNI. On a miss, two more lookups find the
+//!    drop reason (`unknown_vtep`, `unknown_vni`, `vtep_not_in_vni`). A non-member gets a reply only to a probe that
+//!    has this node's alias and ID.
+//! 4. An encrypted network accepts frames only from `from_wireguard` (`not_encrypted`), which drops everything but
+//!    VXLAN (`not_vxlan`). The inner source must be a unicast address, and the destination local (`unknown_mac`,
+//!    `split_horizon`). Non-TCP GSO packets, and IP frames for a container that routes or bridges, go through the
+//!    anchor.
+//! 5. `decap::strip` removes the outer headers, and `ecn::decap` propagates congestion marks (`ce_not_ect`).
+//! 6. For ARP and ICMPv6, `neigh::remote::check` requires that the FDB locates the sender at the VTEP that sent the
+//!    packet (`spoofed_mac`). If that is an external node, the addresses in the message must also match the maps; our
+//!    own nodes check them before sending.
+//! 7. `deliver` reverses any translation, and delivers the frame like a local one. An ARP request or neighbour
+//!    solicitation for a known address goes only to the port that has that address.
+//!
+//! With XDP, `xdp_underlay` does step 3 for fast-path packets. If the kernel has XDP metadata it also decapsulates
+//! them, and `from_underlay` only delivers them.
 
 mod alias;
 mod fast_path;

@@ -2,6 +2,11 @@
 //!
 //! A container with a second interface can send UDP to another node's VXLAN port. If the host masquerades it, the
 //! packet leaves with the VTEP address, and the other node would accept it.
+//!
+//! Packets with our mark pass, and so do those that the host routes between two other nodes. Each segment of a GSO
+//! packet is checked. `to_underlay` also encapsulates the agent's checksum probes (`overlay-common/src/probe.rs`). It
+//! writes to packets only through helpers, because a program with direct writes makes the kernel copy every TCP packet
+//! that the host sends.
 
 mod segments;
 

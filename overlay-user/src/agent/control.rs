@@ -1,4 +1,12 @@
 //! The agent's implementation of the API.
+//!
+//! A request that changes the cluster is one value, an `Edit`:
+//!
+//! 1. `admit` (`agent/control/edit.rs`) resolves labels and short names, and checks that this host can provide the
+//!    result.
+//! 2. `Store::apply` validates and stores it. Without a store the engine refuses, and `file` responds with the text for
+//!    `cluster.toml`.
+//! 3. The agent applies the engine's events, and `edited` reads the object for the response.
 
 mod connections;
 mod edit;

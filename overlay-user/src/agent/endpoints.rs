@@ -1,4 +1,12 @@
 //! This node's endpoints: their devices, and the bindings that tie them to containers.
+//!
+//! `overlay endpoint add` starts in the CLI:
+//!
+//! 1. The command enters the container's namespace in a thread, opens an rtnetlink socket there, and sends the
+//!    descriptors of the namespace and the socket with the request. So the agent never enters a namespace.
+//! 2. The agent finds or creates the endpoint, creates the device pair, and waits until both ends are up. It handles
+//!    other events and containers meanwhile. The binding is saved, and `Event::PortUp` is applied.
+//! 3. The agent responds once the port and its program are installed. On failure it undoes the earlier steps.
 
 mod attach;
 mod audit;

@@ -1,6 +1,22 @@
 //! The host firewall: the nftables table for host access, egress and published ports.
 //!
 //! The datapath allows egress through the host only while this table is installed.
+//!
+//! `Cluster::frontends` lists a node's frontends of all kinds. `agent/firewall/ports.rs` decides their conflicts, and
+//! the nftables rules and the map `PUBLISHED` are derived from them. `host/src/firewall/index.rs` turns similar rules
+//! into sets and maps, so that no chain grows.
+//!
+//! 1. Our nftables table (`host/src/firewall`) translates the port to the service's VIP and marks the packet. The
+//!    ingress host forwards it to its own interface in the network, `ov-VNI`.
+//! 2. `from_container` on that interface accepts an external source address only with the mark (`spoofed_ip`), and
+//!    balances the flow like any other. The mark also says which kind of client it is, which selects the backend set.
+//! 3. On delivery, the backend's node tracks the connection with the MAC address of the ingress host. If another
+//!    ingress host has brought the same tuple, it changes the source port.
+//! 4. The backend replies through its gateway, which finds that connection and sends the reply to the ingress host.
+//!    There the table and then netfilter reverse the translations.
+//!
+//! A container's connection to a published port or a host port is translated at its own port instead
+//! (`service/published.rs`), so that policies see both ends.
 
 mod blocked;
 mod drops;

@@ -4,6 +4,23 @@
 //! so Pods and Namespaces are watched only while a policy is enforced.
 //! `watch` feeds the `View`, which is pure and turns objects into the agent's events. `announce` updates this node's
 //! Node object.
+//!
+//! # The paths of packets
+//!
+//! - **A packet to a remote pod** goes through the gateway. The route's next hop is the remote host, whose FDB entry
+//!   has the VTEP. `pod_mac` derives the pod's MAC address from that host's MAC address and the destination IP address,
+//!   so the receiver gets an ordinary frame.
+//! - **A ClusterIP** is outside the subnets and has no FDB entry. `service::locate` finds it in `VIPS`, and the gateway
+//!   forwards the translated packet. The host reaches it through a route to its own interface (`agent/host_routes.rs`).
+//! - **A NodePort** is translated to the ClusterIP by nftables, and then works like a published port.
+//! - **A backend that is not a pod**, such as the API server, is reached through the host. The host's own connection to
+//!   such a backend is hairpinned back to the host with the VIP as its source. If the backend is on the host itself,
+//!   nftables changes that source to the backend's address. The mark `BALANCED` keeps the host from applying DNAT a
+//!   second time.
+//! - **During a migration**, the pod CIDR of a node without an agent is outside the network. Its packets leave through
+//!   the host, unmasqueraded, and follow flannel's routes (`kubernetes/src/migration.rs`).
+//! - **A load balancer's address or a NodePort with a `Local` policy** is also a VIP, for its ports only. So a pod's
+//!   connection to it is translated at the pod, and keeps its source address.
 
 mod announce;
 mod client;
