@@ -51,6 +51,9 @@ fn services_behave_as_with_kube_proxy() -> Result<()> {
                 }
             }
         }
+        if full() {
+            println!("compared seed {seed}");
+        }
         if seed == first && failed.is_empty() {
             detects_a_missing_endpoint(&sites[1], batch, &seen[0])?;
         }

@@ -103,7 +103,7 @@ fn aspects(
     let ended = unequal(&eligible.ended, &ours.ended)
         .map(|both| Aspect::Ending(format!("{:?}: {both:?}", probe.ending)));
     let reopened = unequal(&eligible.reopened, &ours.reopened)
-        .map(|both| Aspect::Ending(format!("source port reused after {:?}: {both:?}", probe.ending)));
+        .map(|(_, kube_proxy, ours)| Aspect::Reopened { kube_proxy, ours });
     found.extend(continued.chain(ended).chain(reopened).map(|aspect| (1, aspect)));
     found
 }

@@ -26,6 +26,8 @@ pub(super) enum Aspect {
     Continued { backend: Place, kube_proxy: Continued, ours: Continued },
     /// A connection ends differently.
     Ending(String),
+    /// The next connection from its source port fails differently.
+    Reopened { kube_proxy: Option<Outcome>, ours: Option<Outcome> },
 }
 
 impl fmt::Display for Aspect {
@@ -40,6 +42,9 @@ impl fmt::Display for Aspect {
             Self::Affinity { ours } => write!(f, "Affinity is lost: {ours:?}"),
             Self::Continued { backend, kube_proxy, ours } => {
                 write!(f, "Open connection to {backend:?}: kube-proxy: {kube_proxy:?}, ours: {ours:?}")
+            }
+            Self::Reopened { kube_proxy, ours } => {
+                write!(f, "Reused source port: kube-proxy: {kube_proxy:?}, ours: {ours:?}")
             }
             Self::Ending(text) => write!(f, "Ending: {text}"),
         }
@@ -136,6 +141,7 @@ fn balances_once(case: &Case<'_>) -> bool {
             Aspect::Continued { ours, .. } => {
                 case.probe.protocol == Protocol::Udp && !matches!(ours, Continued::Failed(_))
             }
+            Aspect::Reopened { ours, .. } => ours.is_none(),
             Aspect::Source { .. } => true,
             Aspect::Affinity { .. } | Aspect::Ending(_) => false,
         }
@@ -190,7 +196,9 @@ fn may_move_a_client(case: &Case<'_>) -> bool {
             case.probe.protocol == Protocol::Udp && *ours != Continued::SameBackend
         }
         Aspect::Affinity { .. } => true,
-        Aspect::Outcomes { .. } | Aspect::Source { .. } | Aspect::Ending(_) => false,
+        Aspect::Outcomes { .. } | Aspect::Source { .. } | Aspect::Ending(_) | Aspect::Reopened { .. } => {
+            false
+        }
     };
     has_moved
         && case.probe.frontend != Frontend::ClusterIp
@@ -227,7 +235,9 @@ fn clamps_the_mss(case: &Case<'_>) -> bool {
                 let stalled = Continued::Failed(Outcome::TimedOut);
                 *kube_proxy == stalled || is_kube_proxy && *ours == stalled
             }
-            Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+            Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) | Aspect::Reopened { .. } => {
+                false
+            }
         }
 }
 
@@ -238,7 +248,9 @@ fn delivers_fragments(case: &Case<'_>) -> bool {
             kube_proxy.contains(&timed_out) && !ours.contains(&timed_out)
         }
         Aspect::Continued { kube_proxy, .. } => *kube_proxy == stalled,
-        Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+        Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) | Aspect::Reopened { .. } => {
+            false
+        }
     };
     let Probe { protocol, family, size, frontend, .. } = *case.probe;
     (protocol, family) == (Protocol::Udp, Family::V6)
@@ -290,7 +302,9 @@ fn refuses(case: &Case<'_>) -> bool {
             [kube_proxy, ours]
                 == [&Continued::Failed(Outcome::TimedOut), &Continued::Failed(Outcome::Refused)]
         }
-        Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) => false,
+        Aspect::Source { .. } | Aspect::Affinity { .. } | Aspect::Ending(_) | Aspect::Reopened { .. } => {
+            false
+        }
     };
     let is_node = matches!(case.probe.client, Place::Node(_)) && case.probe.frontend == Frontend::ExternalIp;
     let is_local = spec.external_local && case.probe.frontend != Frontend::ClusterIp;
