@@ -124,6 +124,8 @@ pub struct Interface {
     pub no_transit: Vec<NoTransit>,
     /// The source address that clients at 127.0.0.1 get; `None` leaves the choice to the kernel.
     pub loopback_source: Option<IpAddr>,
+    /// Whether conntrack may still forward flows of a removed loopback port through it.
+    pub has_loopback_flows: bool,
 }
 
 /// Identifies the contents of the table.
@@ -182,7 +184,8 @@ impl Rules {
     pub fn loopback_interfaces(&self) -> impl Iterator<Item = &Interface> {
         self.interfaces.iter().filter(|iface| {
             let mut ports = self.translations.iter().filter(|port| port.is_loopback() && port.to.is_ipv4());
-            ports.any(|port| iface.subnets.iter().any(|subnet| subnet.contains(&port.to.ip())))
+            iface.has_loopback_flows
+                || ports.any(|port| iface.subnets.iter().any(|subnet| subnet.contains(&port.to.ip())))
         })
     }
 

@@ -8,6 +8,7 @@ use overlay_host::{
     forwarding::Family,
 };
 use overlay_model::{
+    cluster::{Protocol, Translation},
     problem::ProblemCode,
     tables::{
         PublishedPorts,
@@ -64,6 +65,7 @@ impl Firewall {
         if is_unchanged && rules == Rules::default() && !has_problem {
             return false;
         }
+        self.end_loopback_flows(&rules, state);
         // `route_localnet` is on only while the table has the rule against martians.
         let closed = set_route_localnet(&*self.kernel, &rules, false);
         let result = self.install(&rules, is_unchanged);
@@ -133,6 +135,27 @@ impl Firewall {
         Ok(is_outdated && is_unchanged)
     }
 
+    /// Ends the UDP flows of an interface's last loopback port while `route_localnet` is on. Without that, their clients'
+    /// `sendto` would fail with EINVAL.
+    fn end_loopback_flows(&mut self, rules: &Rules, state: &State) {
+        let is_udp = |port: &Translation| port.is_loopback() && port.protocol == Protocol::Udp;
+        let Some(applied) = self.applied.as_ref().filter(|it| it.translations.iter().any(is_udp)) else {
+            return;
+        };
+        let closing = &loopback_devices(applied) - &loopback_devices(rules);
+        if closing.is_empty() {
+            return;
+        }
+        let mut interim = rules.clone();
+        for interface in &mut interim.interfaces {
+            interface.has_loopback_flows = closing.contains(&interface.device);
+        }
+        // The next `install` reports a failure.
+        if self.install(&interim, false).is_ok() {
+            self.flush_udp_conntrack(&interim, state);
+        }
+    }
+
     /// Turns our forwarding off where no network needs it, before the rules stop restricting it.
     fn release_forwarding(&mut self, state: &State, bindings: &Bindings) -> anyhow::Result<()> {
         let own = forwarding::own_families(&*self.kernel, state, bindings);
@@ -175,9 +198,13 @@ impl Firewall {
     }
 }
 
+fn loopback_devices(rules: &Rules) -> BTreeSet<&String> {
+    rules.loopback_interfaces().map(|interface| &interface.device).collect()
+}
+
 /// Turns `route_localnet` on for the interfaces that need it, or off for the others. Returns the first error.
 fn set_route_localnet(kernel: &dyn Netfilter, rules: &Rules, is_on: bool) -> anyhow::Result<()> {
-    let needed: BTreeSet<_> = rules.loopback_interfaces().map(|interface| &interface.device).collect();
+    let needed = loopback_devices(rules);
     let mut result = Ok(());
     for interface in rules.interfaces.iter().filter(|interface| needed.contains(&interface.device) == is_on) {
         result = result.and(kernel.set_route_localnet(&interface.device, is_on));

@@ -59,6 +59,7 @@ impl Firewall {
                 },
                 no_transit: Vec::new(),
                 loopback_source: endpoint.ips.iter().copied().chain(vteps).find(IpAddr::is_ipv4),
+                has_loopback_flows: false,
                 logs_drops: self.logs_drops,
                 restricted_ports: self.restricted_ports(cluster, &restricted, id.network()),
             })
