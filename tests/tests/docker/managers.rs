@@ -24,6 +24,7 @@ fn a_leader_without_the_plugin_is_reported_and_running_tasks_keep_their_addresse
     second.docker(&["plugin", "disable", "--force", &lab.driver])?;
     lab.network_create(NET, &[])?;
     lab.service_create("old", NET, &["--replicas", "4", "--constraint", "node.hostname==h1"], &[WEB])?;
+    lab.service_create("new", NET, &["--replicas", "0", "--constraint", "node.hostname==h2"], &[WEB])?;
     let old = lab.wait_tasks("old", 4)?;
     wait_reported(first, "notes", &[])?;
     first.docker(&["node", "promote", "h2"])?;
@@ -31,9 +32,7 @@ fn a_leader_without_the_plugin_is_reported_and_running_tasks_keep_their_addresse
     transfer_leadership(&lab, 1, 0)?;
     second.docker(&["plugin", "enable", &lab.driver])?;
     wait_reported(first, "notes", &[])?;
-    let create = "service create --detach --no-resolve-image --name new --replicas 4 --restart-delay 100ms \
-                  --endpoint-mode dnsrr --constraint node.hostname==h2 --network";
-    second.docker(&[&create.split(' ').collect::<Vec<_>>()[..], &[NET, WEB]].concat())?;
+    second.docker(&["service", "scale", "--detach", "new=4"])?;
     // Once something is released, the leader allocates the network, and then its old and new tasks in random order.
     second.docker(&["network", "create", "--driver", "overlay", "other"])?;
     second.docker(&["network", "rm", "other"])?;

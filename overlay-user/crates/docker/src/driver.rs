@@ -74,6 +74,8 @@ pub(super) struct Driver<A> {
     problems: Mutex<Problems>,
     /// The allocated networks that the cluster does not have yet.
     allocated: Mutex<BTreeMap<String, NetworkCreate>>,
+    /// Held while they are created.
+    creating: tokio::sync::Mutex<()>,
     /// Set after each allocation.
     pub(super) allocations: Part<()>,
     /// The names of Docker's own overlay networks by VNI, as last listed by the engine.
@@ -110,6 +112,7 @@ impl<A: AgentApi> Driver<A> {
             encrypts_by_default: false,
             problems: Mutex::default(),
             allocated: Mutex::default(),
+            creating: tokio::sync::Mutex::default(),
             allocations: Part::default(),
             builtin_vnis: Mutex::default(),
             running: Mutex::default(),

@@ -213,6 +213,10 @@ impl<A: AgentApi> Driver<A> {
         let id = PoolId::read(&request.pool_id).ok_or_else(|| unknown_pool(&request.pool_id))?;
         let is_gateway = request.options.get(TYPE.0).is_some_and(|kind| kind == TYPE.1);
         let is_allocator = request.options.contains_key(ALLOCATOR);
+        if request.address.is_empty() && !is_gateway {
+            // An address is leased from its network.
+            self.create_allocated().await;
+        }
         let ip = match (request.address.as_str(), is_gateway) {
             ("", true) => self.gateway_of(&id).await?,
             ("", false) if is_allocator => self.allocator_address(&id).await?,

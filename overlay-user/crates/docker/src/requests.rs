@@ -1,5 +1,6 @@
 //! Whatever Docker is asked for is honoured, refused or reported. `table` says which, and this finds what to report. Pure.
 
+mod containers;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,7 @@ use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::{list, quoted};
 use serde_json::Value;
 
-use self::table::{DAEMON, DOCKERS, ENDPOINT, NETWORK, Row, Treatment};
+use self::table::{DAEMON, DOCKERS, NETWORK, Row, Treatment};
 pub(super) use self::table::{HOST_BINDING, ICC, INTERFACE_PREFIX};
 use super::{
     driver::Scope,
@@ -142,45 +143,7 @@ impl Reviewed<'_> {
         found.extend(ignored(NETWORK, &format!("`default-network-opts` to {owner}"), defaults));
         let existing = self.ours.iter().find(|network| network.name == stored.create.name);
         found.extend(existing.and_then(|existing| outdated(spec, existing)));
-        found
-    }
-
-    fn of_containers(&self) -> Vec<Problem> {
-        let (mut found, mut routers, mut unlisted) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for (id, container) in &self.view.containers {
-            let Some((network, settings)) = self.stored.network_of(id).zip(container.settings.as_ref())
-            else {
-                continue;
-            };
-            let workload =
-                container.compose.as_ref().map(ToString::to_string).or_else(|| container.service.clone());
-            let name = quoted(workload.as_ref().unwrap_or(&container.name));
-            found.extend(ignored(
-                ENDPOINT,
-                &name,
-                container.attachment(id).iter().flat_map(|it| &it.options),
-            ));
-            if settings.forwards && container.allow_ips.is_none() {
-                routers.insert(name.clone());
-            }
-            if network.create.egress
-                && !container.has_ports
-                && settings.ports.iter().any(|it| it.port == 0 || it.last.is_some())
-            {
-                unlisted.insert(name);
-            }
-        }
-        for (names, fault, fix) in [
-            (routers, "anti-spoofing drops packets that are routed without masquerading by", table::ROUTER),
-            (unlisted, "Docker does not show the host ports that were chosen for", table::ANY_PORT),
-        ] {
-            if !names.is_empty() {
-                found.push(
-                    Problem::new(ProblemCode::OptionIgnored, format!("{fault} {}", list(names)))
-                        .with_fix(fix),
-                );
-            }
-        }
+        found.extend(existing.and_then(|existing| self.host_clients(spec, existing)));
         found
     }
 }

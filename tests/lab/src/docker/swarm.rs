@@ -117,7 +117,15 @@ impl DockerLab {
     /// Creates an attachable network with the lab's driver; `options` precede the name.
     pub fn network_create(&self, name: &str, options: &[&str]) -> Result<String> {
         let create = ["network", "create", "--driver", &self.driver, "--attachable"];
-        self.manager()?.docker(&[&create[..], options, &[name]].concat())
+        let manager = self.manager()?;
+        let id = manager.docker(&[&create[..], options, &[name]].concat())?;
+        // Docker 29.7 finds only allocated networks, and its allocator may still be waiting for earlier leases.
+        if options.contains(&"--ipam-driver") {
+            until("Docker finds the network", CONVERGE_TIMEOUT, || {
+                manager.docker(&["network", "inspect", name])
+            })?;
+        }
+        Ok(id)
     }
 
     /// Removes a network and waits until the manager no longer lists it.

@@ -21,6 +21,8 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("ipv6_clients", ipv6_clients),
             ("replicas", replicas),
             ("mtu", mtu),
+            ("host_proxy", host_proxy),
+            ("udp_at_loopback", udp_at_loopback),
             ("daemon_dns", daemon_dns),
         ],
     )
@@ -145,6 +147,37 @@ fn mtu(site: &ComposeLab) -> Result<()> {
         "docker compose restart -t 0 db; docker exec shop-db-1 busybox cat /sys/class/net/eth0/mtu",
         "1300",
     )
+}
+
+fn host_proxy(site: &ComposeLab) -> Result<()> {
+    site.write_compose(
+        &example().replace("image: nginx", "image: nginx\n    extra_hosts: ['db:10.60.0.1']"),
+    )?;
+    site.sh(1, "docker compose up -d web")?;
+    site.reports(1, "`extra_hosts` of")?;
+    ensure!(!status_field(site.engine(1)?, "notes")?.contains("see no ports"), "control");
+    site.sh(1, "docker run -d -v /run/docker.sock:/run/docker.sock redis")?;
+    site.reports(1, "see no ports")?;
+
+    site.write_compose(
+        &example().replace("services:", "services:\n  proxy: { image: nginx, network_mode: host }"),
+    )?;
+    site.sh(0, "docker compose up -d proxy db")?;
+    let web = site.sh(1, "docker exec shop-web-1 busybox hostname -i")?;
+    let fetch = format!("docker exec shop-proxy-1 {FETCH} http://{web}");
+    ensure!(site.sh(0, &fetch).is_err(), "control: it reaches a remote container");
+    cure(site, "notes", "option_ignored")?;
+    site.prints(0, &fetch, " 10.60.0.")
+}
+
+/// A log shipper may lose datagrams while its collector is stopped, but must not get an error that it takes for fatal.
+fn udp_at_loopback(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example().replace("8080:80", "127.0.0.1:514:514/udp"))?;
+    site.sh(0, "docker compose up -d web")?;
+    let sender = "exec 3> /dev/udp/127.0.0.1/514; while :; do echo >&3 || sleep 0.001; done 2> errors &";
+    let errors = site.sh(0, &format!("{sender} docker compose stop web; kill $!; sort -u errors"))?;
+    ensure!(errors.contains("refused") && !errors.contains("Invalid argument"), "{errors}");
+    Ok(())
 }
 
 fn daemon_dns(site: &ComposeLab) -> Result<()> {

@@ -115,6 +115,7 @@ impl<A: AgentApi> Driver<A> {
 
     /// Creates the allocated networks that the cluster lacks. Returns whether any are left.
     pub(crate) async fn create_allocated(&self) -> bool {
+        let _turn = self.creating.lock().await;
         let allocated = self.allocated().clone();
         for (id, create) in allocated {
             let (was_refused, result) = (self.is_refused(&id), self.ensure(&create).await);

@@ -45,6 +45,10 @@ pub(crate) struct Container {
     pub(crate) networks: BTreeMap<String, String>,
     /// Whether it publishes a host port.
     pub(crate) has_ports: bool,
+    /// Whether Docker lists any port of it, also one that is only exposed.
+    pub(crate) lists_ports: bool,
+    /// Whether it mounts Docker's socket.
+    pub(crate) has_socket: bool,
     /// Whether it has failed its health check.
     pub(crate) is_unhealthy: bool,
     /// Whether it is paused, or has not passed its first health check yet.
@@ -141,6 +145,13 @@ impl Container {
             configured_networks: networks.keys().cloned().chain(ids).collect(),
             networks: networks.into_iter().filter_map(|(name, it)| Some((it.endpoint_id?, name))).collect(),
             has_ports: container.ports.iter().flatten().any(|port| port.public_port.is_some()),
+            lists_ports: container.ports.is_some_and(|ports| !ports.is_empty()),
+            has_socket: container
+                .mounts
+                .iter()
+                .flatten()
+                .filter_map(|mount| mount.source.as_ref())
+                .any(|path| path.ends_with("/docker.sock")),
             has_exited: container.state == Some(ContainerSummaryStateEnum::EXITED),
             is_unhealthy: status.ends_with("(unhealthy)"),
             is_waiting: status.ends_with("(health: starting)") || status.ends_with("(Paused)"),

@@ -20,6 +20,10 @@ pub(crate) struct Settings {
     pub(crate) domains: Vec<String>,
     /// Those of `-p` and `-P`.
     pub(crate) ports: Vec<PortPublish>,
+    /// Whether it or its image exposes a port.
+    pub(crate) exposes: bool,
+    /// The addresses of `--add-host`.
+    pub(crate) extra_hosts: Vec<String>,
     /// Whether `--sysctl` makes it a router.
     pub(crate) forwards: bool,
     /// By the engine's identifiers of its endpoints.
@@ -69,6 +73,13 @@ impl Dockerd {
             has_ndots: !file.is_empty() && resolv_conf.ndots > 0
                 || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),
             domains: resolv_conf.get_search().cloned().unwrap_or_default(),
+            exposes: config.exposed_ports.as_ref().is_some_and(|ports| !ports.is_empty()),
+            extra_hosts: host
+                .extra_hosts
+                .iter()
+                .flatten()
+                .filter_map(|entry| Some(entry.split_once(':')?.1.to_owned()))
+                .collect(),
             ports: ports(&host, config.exposed_ports.unwrap_or_default()),
             forwards: host
                 .sysctls

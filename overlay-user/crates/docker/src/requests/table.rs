@@ -15,6 +15,9 @@ pub(crate) const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_pr
 pub(super) const ROUTER: &str =
     "unless it masquerades, list the subnets behind it in the label `overlay.allow-ips`";
 pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the host ports";
+pub(super) const UNLISTED: &str =
+    "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
+pub(super) const HOST_GATEWAY: &str = "write `host-gateway` in place of that address";
 const NO_ROUTING: &str = "remove it; egress is masqueraded, and clients reach only published ports";
 const SOURCE: &str = "remove it; egress has the address that the host's routes select";
 const BRIDGE_ONLY: &str = "it applies only to the default bridge";
@@ -100,6 +103,7 @@ pub(super) const DAEMON: &[Row] = rows! {
     "bridge-accept-fwmark", Reported(NOTE, &[]), "publish the ports that clients need";
     "ip-forward", Honoured, "`status` reports a host that does not forward";
     "ip-forward-no-drop", Honoured, BY_DOCKER;
+    "firewall-backend", Honoured, "our rules are in their own nftables table";
     "userland-proxy", Honoured, "our ports use no proxy";
     "ip", Honoured, BRIDGE_ONLY;
     "icc", Honoured, BRIDGE_ONLY;
@@ -114,11 +118,12 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "ports", Honoured, "the container sees the client's address";
     "ports: [TARGET]", Reported(NOTE, &[]), ANY_PORT;
     "ports: IPv6 clients", Reported(NOTE, &[]), "give the network an IPv6 subnet";
-    "expose", Honoured, "as on a bridge, it restricts nothing";
+    "expose", Reported(NOTE, &[]), UNLISTED;
     "container_name", Honoured, "it resolves on all hosts";
     "hostname", Honoured, "it resolves on all hosts";
     "domainname", Honoured, BY_DOCKER;
     "extra_hosts", Honoured, BY_DOCKER;
+    "extra_hosts: the gateway", Reported(NOTE, &[]), HOST_GATEWAY;
     "links", Honoured, "Compose starts the linked service on the same host";
     "external_links", Honoured, "Docker applies it to local containers";
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; use `--no-deps`";
@@ -128,6 +133,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "dns_opt: ndots", Reported(NOTE, &[]), "add `dns_search: internal`";
     "mac_address", Honoured, "the endpoint has it";
     "network_mode: service", Honoured, "both containers have the names and rules of the first";
+    "network_mode: host", Reported(NOTE, &[]), "`overlay network update NAME --host` lets it reach all containers";
     "healthcheck", Honoured, "our services leave out an unhealthy container";
     "restart", Honoured, "the driver repeats a restart that has failed during its outage";
     "sysctls: ip_forward", Reported(NOTE, &[]), ROUTER;
@@ -140,7 +146,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "networks.*.priority", Honoured, BY_DOCKER;
     "attachable", Honoured, BY_DOCKER;
     "external", Honoured, BY_DOCKER;
-    "internal", Honoured, "the containers have no egress";
+    "internal", Honoured, "the containers have no egress, and hosts reach them only in a network with `--host`";
     "enable_ipv6", Honoured, "outside a swarm, it needs an IPv6 subnet";
     "ipam.config.subnet", Honoured, "projects that share it by chance are named";
     "ipam.config.gateway", Honoured, "every host is that gateway";

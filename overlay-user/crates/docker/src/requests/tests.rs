@@ -55,7 +55,7 @@ fn only_an_option_of_dockers_that_changes_something_is_reported() {
 #[test]
 fn the_manual_has_the_table() {
     for (name, table) in
-        [("compose", COMPOSE), ("network", NETWORK), ("endpoint", ENDPOINT), ("daemon", DAEMON)]
+        [("compose", COMPOSE), ("network", NETWORK), ("endpoint", table::ENDPOINT), ("daemon", DAEMON)]
     {
         let rows = table.iter().map(|Row { key, treatment, text }| {
             let treatment = match treatment {

@@ -33,7 +33,7 @@ impl<'a> Allocator<'a> {
             pools.push(pool.pool_id);
         }
         let request = AllocateNetwork { network_id: "n1".into(), ipv4_data, ..AllocateNetwork::default() };
-        driver.allocate_and_create(request).await.expect("made");
+        driver.allocate_network(request).await.expect("made");
         if is_reversed {
             pools.reverse();
         }

@@ -1,0 +1,83 @@
+//! Finds what containers expect of a bridge, and do not get.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use overlay_api::types::NetworkInfo;
+use overlay_model::problem::{Problem, ProblemCode};
+use overlay_util::words::{list, quoted};
+
+use super::{Reviewed, ignored, table};
+use crate::engine::{Container, NetworkSpec};
+
+impl Reviewed<'_> {
+    pub(super) fn of_containers(&self) -> Vec<Problem> {
+        let (mut found, mut by_fault) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
+        let has_api_client = self.view.containers.values().any(|container| container.has_socket);
+        for (id, container) in &self.view.containers {
+            let Some((network, settings)) = self.stored.network_of(id).zip(container.settings.as_ref())
+            else {
+                continue;
+            };
+            let name = workload(container);
+            found.extend(ignored(
+                table::ENDPOINT,
+                &name,
+                container.attachment(id).iter().flat_map(|it| &it.options),
+            ));
+            let mut report = |fault, fix| _ = by_fault.entry((fault, fix)).or_default().insert(name.clone());
+            if settings.forwards && container.allow_ips.is_none() {
+                report("anti-spoofing drops packets that are routed without masquerading by", table::ROUTER);
+            }
+            let has_any_port = settings.ports.iter().any(|it| it.port == 0 || it.last.is_some());
+            if network.create.egress && !container.has_ports && has_any_port {
+                report("Docker does not show the host ports that were chosen for", table::ANY_PORT);
+            }
+            if has_api_client && settings.exposes && !container.lists_ports && container.service.is_none() {
+                report("clients of Docker's API, such as Traefik, see no ports of", table::UNLISTED);
+            }
+            if settings.extra_hosts.iter().any(|ip| network.create.gateways.contains(ip)) {
+                report(
+                    "the gateway has none of the host's ports, but is in the `extra_hosts` of",
+                    table::HOST_GATEWAY,
+                );
+            }
+        }
+        found.extend(by_fault.into_iter().map(|((fault, fix), names)| {
+            Problem::new(ProblemCode::OptionIgnored, format!("{fault} {}", list(names))).with_fix(fix)
+        }));
+        found
+    }
+
+    /// A host reaches all containers of a bridge, which those with `network_mode: host` rely on: the project's own, and
+    /// proxies that find their backends in Docker's API.
+    pub(super) fn host_clients(&self, spec: &NetworkSpec, network: &NetworkInfo) -> Option<Problem> {
+        let is_client = |container: &Container| {
+            let is_own =
+                spec.project.is_some() && container.compose_label("project") == spec.project.as_deref();
+            container.configured_networks.contains("host")
+                && (is_own || container.has_socket && !network.egress)
+        };
+        let clients: BTreeSet<_> =
+            self.view.containers.values().filter(|it| is_client(it)).map(|it| workload(it)).collect();
+        if network.host || clients.is_empty() {
+            return None;
+        }
+        let reached = if network.egress { "only the local" } else { "no" };
+        let message = format!(
+            "the host network of {} reaches {reached} containers of network {}",
+            list(clients),
+            quoted(&spec.name)
+        );
+        let fix = format!(
+            "to connect the hosts to that network, run: overlay network update {} --host",
+            network.name
+        );
+        Some(Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
+    }
+}
+
+/// The quoted name of a container's service, or its own.
+fn workload(container: &Container) -> String {
+    let service = container.compose.as_ref().map(ToString::to_string).or_else(|| container.service.clone());
+    quoted(service.as_ref().unwrap_or(&container.name))
+}
