@@ -67,7 +67,7 @@ fn exhausted(standalone: &Standalone) -> Result<()> {
     for number in 1..=5 {
         run(&format!("small{number}"))?;
     }
-    refused(run("small6"), &["network \"small\" has no address left", "larger subnet"])?;
+    refused(run("small6"), &["network \"small\" has no address left", "add a subnet"])?;
     standalone.docker(0, &["rm", "--force", "small1", "small6"])?;
     run("small7").map(drop)
 }
