@@ -17,7 +17,6 @@ use std::{
 use chitchat::{
     ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat, transport::Transport,
 };
-
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, timeout};
 
@@ -218,12 +217,8 @@ impl Gossiper {
         }
         let changes = self.machine.take_changes();
         if !changes.is_empty() || self.fault.is_some() {
-            match self.store.save_changes(
-                &changes,
-                self.machine.edits(),
-                &self.machine.freed,
-                self.machine.own(),
-            ) {
+            let machine = &self.machine;
+            match self.store.save_changes(&changes, machine.edits(), &machine.freed, machine.own()) {
                 Ok(()) => self.fault = None,
                 Err(error) => self.fault(&error),
             }

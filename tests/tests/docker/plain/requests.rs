@@ -23,6 +23,7 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("mtu", mtu),
             ("host_proxy", host_proxy),
             ("udp_at_loopback", udp_at_loopback),
+            ("other_network", other_network),
             ("daemon_dns", daemon_dns),
         ],
     )
@@ -168,6 +169,18 @@ fn host_proxy(site: &ComposeLab) -> Result<()> {
     ensure!(site.sh(0, &fetch).is_err(), "control: it reaches a remote container");
     cure(site, "notes", "option_ignored")?;
     site.prints(0, &fetch, " 10.60.0.")
+}
+
+fn other_network(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.hosts.network_create(0, "closed", "10.61.0.0/24", &["--internal"])?;
+    site.sh(0, "docker compose up -d web; docker network connect --ip 10.61.0.250 closed shop-web-1")?;
+    let fetch = format!("{FETCH} http://10.61.0.250");
+    ensure!(site.sh(0, &fetch).is_err(), "control: the host reaches an internal network");
+    cure(site, "notes", "option_ignored")?;
+    site.prints(0, &fetch, " 10.61.0.")?;
+    site.sh(0, "docker network disconnect shop_default shop-web-1")?;
+    site.reports(0, "serves it no DNS")
 }
 
 /// A log shipper may lose datagrams while its collector is stopped, but must not get an error that it takes for fatal.

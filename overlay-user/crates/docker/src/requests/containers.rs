@@ -26,7 +26,10 @@ impl Reviewed<'_> {
             ));
             let mut report = |fault, fix| _ = by_fault.entry((fault, fix)).or_default().insert(name.clone());
             if settings.forwards && container.allow_ips.is_none() {
-                report("anti-spoofing drops packets that are routed without masquerading by", table::ROUTER);
+                report(
+                    "anti-spoofing drops packets with a foreign source address, also replies, that are routed by",
+                    table::ROUTER,
+                );
             }
             let has_any_port = settings.ports.iter().any(|it| it.port == 0 || it.last.is_some());
             if network.create.egress && !container.has_ports && has_any_port {
@@ -34,6 +37,9 @@ impl Reviewed<'_> {
             }
             if has_api_client && settings.exposes && !container.lists_ports && container.service.is_none() {
                 report("clients of Docker's API, such as Traefik, see no ports of", table::UNLISTED);
+            }
+            if self.has_silent_resolver(container, &settings.servers) {
+                report("a gateway that serves it no DNS is the resolver of", table::OWN_GATEWAY);
             }
             if settings.extra_hosts.iter().any(|ip| network.create.gateways.contains(ip)) {
                 report(
@@ -48,30 +54,42 @@ impl Reviewed<'_> {
         found
     }
 
-    /// A host reaches all containers of a bridge, which those with `network_mode: host` rely on: the project's own, and
-    /// proxies that find their backends in Docker's API.
-    pub(super) fn host_clients(&self, spec: &NetworkSpec, network: &NetworkInfo) -> Option<Problem> {
+    /// Whether it asks the gateway of a network that it has left, or of one without DNS.
+    fn has_silent_resolver(&self, container: &Container, servers: &[String]) -> bool {
+        let joined: BTreeSet<_> = container
+            .networks
+            .keys()
+            .filter_map(|id| Some(&self.stored.network_of(id)?.create.name))
+            .collect();
+        servers.first().is_some_and(|server| {
+            let mut owners = self.ours.iter().filter(|network| network.gateways.contains(server)).peekable();
+            owners.peek().is_some() && !owners.any(|network| network.dns && joined.contains(&network.name))
+        })
+    }
+
+    /// A host reaches all containers of a bridge, even of an internal one. Containers with `network_mode: host` rely on
+    /// that: the project's own, and proxies that find their backends in Docker's API.
+    pub(super) fn host_access(&self, spec: &NetworkSpec, network: &NetworkInfo) -> Option<Problem> {
         let is_client = |container: &Container| {
             let is_own =
                 spec.project.is_some() && container.compose_label("project") == spec.project.as_deref();
             container.configured_networks.contains("host")
                 && (is_own || container.has_socket && !network.egress)
         };
-        let clients: BTreeSet<_> =
-            self.view.containers.values().filter(|it| is_client(it)).map(|it| workload(it)).collect();
-        if network.host || clients.is_empty() {
+        let is_expected = spec.options.internal || self.view.containers.values().any(|it| is_client(it));
+        if network.host
+            || !is_expected
+            || spec.given.get(table::GATEWAY_MODE).is_some_and(|mode| mode == "isolated")
+        {
             return None;
         }
         let reached = if network.egress { "only the local" } else { "no" };
         let message = format!(
-            "the host network of {} reaches {reached} containers of network {}",
-            list(clients),
+            "unlike on a bridge, this host reaches {reached} containers of network {}",
             quoted(&spec.name)
         );
-        let fix = format!(
-            "to connect the hosts to that network, run: overlay network update {} --host",
-            network.name
-        );
+        let fix =
+            format!("if a program on a host needs them, run: overlay network update {} --host", network.name);
         Some(Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
     }
 }

@@ -10,14 +10,17 @@ use crate::options::{DOCKER_MTU, DOCKER_VNIS};
 pub(super) const DOCKERS: &str = "com.docker.network.";
 pub(crate) const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 pub(crate) const ICC: &str = "com.docker.network.bridge.enable_icc";
+pub(super) const GATEWAY_MODE: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 pub(crate) const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_prefix";
 
 pub(super) const ROUTER: &str =
-    "unless it masquerades, list the subnets behind it in the label `overlay.allow-ips`";
+    "list the subnets behind it in the label `overlay.allow-ips`, or 0.0.0.0/0 for a default gateway";
 pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the host ports";
 pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
 pub(super) const HOST_GATEWAY: &str = "write `host-gateway` in place of that address";
+pub(super) const OWN_GATEWAY: &str =
+    "set `dns:` to the gateway of one of its networks that has the option `dns`";
 const NO_ROUTING: &str = "remove it; egress is masqueraded, and clients reach only published ports";
 const SOURCE: &str = "remove it; egress has the address that the host's routes select";
 const BRIDGE_ONLY: &str = "it applies only to the default bridge";
@@ -68,7 +71,7 @@ pub(super) const NETWORK: &[Row] = rows! {
         "remove it; to block egress, use `internal: true` or the label `overlay.deny-to`";
     "com.docker.network.bridge.inhibit_ipv4", Reported(RESTRICTION, &["false"]),
         "remove it, and use `internal: true`";
-    "com.docker.network.bridge.gateway_mode_ipv4", Reported(NOTE, &["nat", "isolated"]), NO_ROUTING;
+    GATEWAY_MODE, Reported(NOTE, &["nat", "isolated"]), NO_ROUTING;
     "com.docker.network.bridge.gateway_mode_ipv6", Reported(NOTE, &["nat", "isolated"]), NO_ROUTING;
     "com.docker.network.bridge.trusted_host_interfaces", Reported(NOTE, &[]), NO_ROUTING;
     "com.docker.network.bridge.name", Reported(NOTE, &[]),
@@ -129,6 +132,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; use `--no-deps`";
     "scale", Reported(NOTE, &[]), "beside a local replica, `NAME.NETWORK.internal` reaches all";
     "dns", Honoured, "list the gateway first";
+    "dns: another gateway", Reported(NOTE, &[]), OWN_GATEWAY;
     "dns_search", Honoured, BY_DOCKER;
     "dns_opt: ndots", Reported(NOTE, &[]), "add `dns_search: internal`";
     "mac_address", Honoured, "the endpoint has it";
@@ -146,7 +150,8 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "networks.*.priority", Honoured, BY_DOCKER;
     "attachable", Honoured, BY_DOCKER;
     "external", Honoured, BY_DOCKER;
-    "internal", Honoured, "the containers have no egress, and hosts reach them only in a network with `--host`";
+    "internal", Honoured, "the containers have no egress";
+    "internal: the host as a client", Reported(NOTE, &[]), "give the network `--host`, or `gateway_mode_ipv4: isolated`";
     "enable_ipv6", Honoured, "outside a swarm, it needs an IPv6 subnet";
     "ipam.config.subnet", Honoured, "projects that share it by chance are named";
     "ipam.config.gateway", Honoured, "every host is that gateway";
