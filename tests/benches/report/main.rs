@@ -91,6 +91,11 @@ mod tests {
     #[test]
     fn every_table_of_the_page_is_generated() {
         let page = read(&in_repository(PAGE)).expect("a page");
-        assert_eq!(page.matches("\n|---").count(), load().expect("valid data").len());
+        // No command repeats the comparison with Cilium.
+        let sections = page.split("\n## ").filter(|section| !section.starts_with("Beside Cilium"));
+        assert_eq!(
+            sections.flat_map(|section| section.matches("\n|---")).count(),
+            load().expect("valid data").len()
+        );
     }
 }

@@ -208,12 +208,16 @@ fn names(side: &Side<'_>, case: &Case, members: &[Member], vips: &BTreeMap<IpAdd
     for name in case.names.iter().map(|name| side.expand(name)) {
         let mut resolved = 0;
         for client in members {
-            let ips = probe::resolve(&client.container.netns, &name)?;
+            let fact = format!("name {name} in {}", client.name);
+            let Some(ips) = probe::resolve(&client.container.netns, &name)? else {
+                facts.insert(fact, "no reply".into());
+                continue;
+            };
             let owners: Option<Vec<String>> = ips.iter().map(owner).collect();
             let mut owners = owners.with_context(|| format!("{name} has a stale address: {ips:?}"))?;
             owners.sort();
             resolved += usize::from(!owners.is_empty());
-            facts.insert(format!("name {name} in {}", client.name), owners.join(", "));
+            facts.insert(fact, owners.join(", "));
         }
         ensure!(side.is_ours() || resolved > 1, "control: {name} resolves in {resolved} containers");
     }

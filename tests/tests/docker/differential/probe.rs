@@ -41,8 +41,8 @@ pub(super) fn page(netns: &Path, server: SocketAddr, is_bulk: bool) -> Result<Op
     })
 }
 
-/// Resolves a name to IPv4 addresses.
-pub(super) fn resolve(netns: &Path, name: &str) -> Result<Vec<IpAddr>> {
+/// Resolves a name to IPv4 addresses. Docker 20.10 does not reply if its upstream server fails.
+pub(super) fn resolve(netns: &Path, name: &str) -> Result<Option<Vec<IpAddr>>> {
     let mut query = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
         query.push(u8::try_from(label.len())?);
@@ -53,11 +53,11 @@ pub(super) fn resolve(netns: &Path, name: &str) -> Result<Vec<IpAddr>> {
     socket.set_read_timeout(Some(scaled(4 * TIMEOUT)))?;
     socket.send_to(&query, RESOLVER)?;
     let mut reply = [0; 512];
-    let length = socket.receive(&mut reply).with_context(|| format!("no reply to the query for {name}"))?;
+    let Ok(length) = socket.receive(&mut reply) else { return Ok(None) };
     // Each record's name is either a pointer or written out, and its address comes last.
     let records = reply[..length].get(query.len()..).unwrap_or_default();
     let is_compressed = records.first().is_some_and(|first| first & 0xc0 != 0);
     let size = if is_compressed { RECORD } else { query.len() - HEADER + RECORD - 6 };
     let records = records.chunks_exact(size).take(usize::from(reply[7]));
-    Ok(records.filter_map(|record| record.last_chunk::<4>().map(|ip| IpAddr::from(*ip))).collect())
+    Ok(Some(records.filter_map(|record| record.last_chunk::<4>().map(|ip| IpAddr::from(*ip))).collect()))
 }
