@@ -53,14 +53,21 @@ fn resolvers_get_the_response_codes_of_dockers_dns() -> Result<()> {
         fs::write(site.engine(host)?.path("/run/work/look-up.sh"), SCRIPT)?;
         site.sh(host, "for cc in glibc:cc musl:musl-gcc; do ${cc#*:} -Wall -Wextra -Werror -o /var/lib/${cc%:*} lookup.c; done")?;
     }
-    let mut differences = Vec::new();
+    let (mut differences, mut compared) = (Vec::new(), 0);
     for (network, flags, subnet) in [("open", "-o publish", "10.62.0"), ("closed", "--internal", "10.63.0")] {
+        if network == "closed" && site.sh(0, "docker version -f '{{.Server.Version}}'")?.starts_with("20.") {
+            println!(
+                "the internal network is not compared: there, Docker 20.10 leaves unknown names unanswered"
+            );
+            continue;
+        }
         let [docker, ours @ ..] = results(&site, network, flags, subnet)?;
         ensure!(
             docker.len() == 4 * NAMES.len() + QUERIES.len() && docker["musl alias"] == "found",
             "{docker:#?}"
         );
         for (runtime, results) in ["Docker", "podman"].iter().zip(ours) {
+            compared += docker.len();
             for (query, expected) in &docker {
                 let found = results.get(query).map_or("nothing", String::as_str);
                 if found != expected && !INTENDED.contains(&(network, query, expected, found)) {
@@ -71,7 +78,7 @@ fn resolvers_get_the_response_codes_of_dockers_dns() -> Result<()> {
     }
     ensure!(differences.is_empty(), "{differences:#?}");
     ensure!(site.upstream.has_seen("nobody.example.test"), "control: nothing is forwarded");
-    figure("codes", "lookups compared with Docker's DNS", 4 * (4 * NAMES.len() + QUERIES.len()));
+    figure("codes", "lookups compared with Docker's DNS", compared);
     Ok(())
 }
 
