@@ -29,19 +29,33 @@ pub(super) const fn is_edit(command: &Command) -> bool {
     )
 }
 
-/// Waits for a heartbeat from each member that is up, and returns a warning about the others. Gossip exchanges records
-/// together with heartbeats.
+/// Returns a warning about the members that an edit may not have reached. Gossip exchanges records together with heartbeats.
 pub(super) async fn warning(client: &Client) -> Option<String> {
-    let edited = Instant::now();
+    let mut nodes = silent_nodes(client).await?;
+    // The agent may have noticed only now a heartbeat that arrived before the edit.
+    if !nodes.iter().any(is_up) {
+        nodes = silent_nodes(client).await?;
+    }
+    let names = list(nodes.iter().map(|node| format!("node {}", quoted(&node.name))));
+    (!nodes.is_empty()).then(|| {
+        format!("the change is stored, but not confirmed by {names}; it applies there once the agents reach each other")
+    })
+}
+
+const fn is_up(node: &NodeInfo) -> bool {
+    matches!(node.state, NodeState::Known | NodeState::Unroutable)
+}
+
+/// Waits for a heartbeat from each member that is up, and returns the members without one.
+async fn silent_nodes(client: &Client) -> Option<Vec<NodeInfo>> {
+    let start = Instant::now();
     loop {
-        let age = edited.elapsed();
+        let age = start.elapsed();
         let mut nodes: Vec<NodeInfo> = client.get("/v1/nodes").await.ok()?;
         let timeout = TIMEOUT + TIMEOUT_PER_NODE * nodes.len() as u32;
-        nodes.retain(|node| node.silent_ms.is_some_and(|silent| Duration::from_millis(silent) > age));
-        let is_up = |node: &NodeInfo| matches!(node.state, NodeState::Known | NodeState::Unroutable);
+        nodes.retain(|node| node.silent_ms.is_some_and(|silent| u128::from(silent) >= age.as_millis()));
         if age > timeout || !nodes.iter().any(is_up) {
-            let names = list(nodes.iter().map(|node| format!("node {}", quoted(&node.name))));
-            return (!nodes.is_empty()).then(|| format!("the change is stored, but not confirmed by {names}; it applies there once the agents reach each other"));
+            return Some(nodes);
         }
         sleep(POLL_INTERVAL).await;
     }
