@@ -27,6 +27,7 @@ mod name;
 mod network;
 mod node;
 mod node_frontend;
+mod packed;
 mod parse;
 mod pod_cidr;
 pub mod policy;

@@ -19,8 +19,8 @@ use self::{
     simple::{Block, HEADER, Names},
 };
 use super::{
-    Cluster, EndpointChanges, KEYS, Network, Node, endpoint, network, node, parse::MAX_ENDPOINTS, policy,
-    published, route, service, used_addresses::UsedAddresses,
+    Cluster, EndpointChanges, KEYS, Network, Node, endpoint, network, node, packed::Packed,
+    parse::MAX_ENDPOINTS, policy, published, route, service, used_addresses::UsedAddresses,
 };
 
 /// Chunk size for comparing two texts.
@@ -63,17 +63,15 @@ pub fn read(text: &str) -> Option<(Cluster, IncrementalParser)> {
     let mut taken = UsedAddresses::new();
     let others = endpoint::read_all(&root, &nodes, &networks, &mut taken).ok()?;
     let (names, mut claims) = (Names::new(&nodes, &networks), Claims::default());
-    let mut endpoints = Vec::with_capacity(blocks.len() + others.len());
-    for block in &blocks {
-        let endpoint = names.endpoint(block)?;
-        endpoints.push((endpoint.id(), endpoint));
+    let mut endpoints = Packed::default();
+    for endpoint in
+        blocks.into_iter().map(|block| names.endpoint(&block)).chain(others.into_values().map(Some))
+    {
+        let endpoint = endpoint?;
+        claims.push(&names, &endpoint);
+        endpoints.extend([(endpoint.id(), endpoint)]);
     }
-    endpoints.extend(others);
-    for (_, endpoint) in &endpoints {
-        claims.push(&names, endpoint);
-    }
-    // A `BTreeMap` collected from a list has fully packed B-tree nodes, which halves its memory.
-    let endpoints = endpoints.into_iter().collect();
+    let endpoints = endpoints.finish();
     let services = service::read_all(&root, &networks, &endpoints, &mut taken).ok()?;
     if !published::read_all(&root, &networks, &services).ok()?.is_empty() {
         return None;

@@ -1,11 +1,9 @@
 //! The full parser of cluster.toml.
 
-use std::collections::BTreeMap;
-
 use overlay_util::document::{Document, DocumentError, Split, Table};
 
 use super::{
-    Cluster, KEYS, NodeKind, endpoint, network, node, policy, published, route, service,
+    Cluster, KEYS, NodeKind, endpoint, network, node, packed::Packed, policy, published, route, service,
     used_addresses::UsedAddresses,
 };
 
@@ -42,12 +40,12 @@ impl Cluster {
         let networks = network::read_all(root, &nodes)?;
         let routes = route::read_all(root, &networks)?;
         let mut taken = UsedAddresses::new();
-        let mut endpoints = Vec::from_iter(endpoint::read_all(root, &nodes, &networks, &mut taken)?);
+        let mut endpoints = Packed::default();
+        endpoints.extend(endpoint::read_all(root, &nodes, &networks, &mut taken)?);
         for batch in batches.into_iter().flat_map(|(split, bytes)| split.batches(bytes)) {
             endpoints.extend(endpoint::read_all(&batch.parse()?.root(), &nodes, &networks, &mut taken)?);
         }
-        // A `BTreeMap` collected from a list has fully packed B-tree nodes, which halves its memory.
-        let endpoints = BTreeMap::from_iter(endpoints);
+        let endpoints = endpoints.finish();
         let services = service::read_all(root, &networks, &endpoints, &mut taken)?;
         let published = published::read_all(root, &networks, &services)?;
         let policies = policy::read_all(root, &networks)?;
