@@ -27,7 +27,7 @@ use super::{
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// More than the sum of the client's own timeouts.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// The results of both tests.
 #[derive(Debug, Serialize)]

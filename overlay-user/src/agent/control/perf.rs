@@ -26,14 +26,16 @@ use self::{advice::Route, socket::Role};
 use super::{Handle, peers::PeerRequest};
 
 /// How long a server lives if nobody stops it.
-const SERVER_LIFETIME: Duration = Duration::from_secs(20);
-/// Long enough for one retransmission of the SYN between the hosts, and for three in a network, where the other node may not
+const SERVER_LIFETIME: Duration = Duration::from_secs(35);
+/// Long enough for one retransmission of the SYN between the hosts, and for more in a network, where the other node may not
 /// know the new endpoint yet.
 const HOST_TIMEOUT: Duration = Duration::from_millis(1500);
-const NETWORK_TIMEOUT: Duration = Duration::from_secs(4);
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the client waits to learn of the server's endpoint. Busy hosts take seconds.
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(15);
 /// What a test may take beyond its duration.
 const SLACK: Duration = Duration::from_secs(3);
-/// How long the client waits for gossip, or for the result of a probe or a host connection.
+/// How long the client waits for the result of a probe or a host connection.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -133,7 +135,8 @@ impl Handle {
     pub(super) async fn run_test(&self, connect: &PerfConnect) -> ApiResult<PerfResult> {
         let _slot = self.perf.client.try_lock().map_err(|_| busy())?;
         let route = async || Route::find(&*self.agent.lock().await, connect, None);
-        if !wait_until(async || route().await.is_ok()).await {
+        let patience = if connect.test.network.is_some() { ENDPOINT_TIMEOUT } else { SETTLE_TIMEOUT };
+        if !wait_until(patience, async || route().await.is_ok()).await {
             route().await?;
         }
         let (socket, endpoint) = self.open_socket(&connect.test, Role::Client).await?;
@@ -145,7 +148,7 @@ impl Handle {
     async fn run_client(&self, socket: TcpSocket, connect: &PerfConnect) -> ApiResult<PerfResult> {
         let client = socket.local_addr().map_err(socket::failed)?;
         let route = async || Route::find(&*self.agent.lock().await, connect, Some(client));
-        wait_until(async || !route().await.is_ok_and(|route| route.is_probing())).await;
+        wait_until(SETTLE_TIMEOUT, async || !route().await.is_ok_and(|route| route.is_probing())).await;
         let mut stream = open(socket, connect).await?;
         let limit = connect.test.duration() + SLACK;
         let Measurement { rtt, bits_per_second } =
@@ -155,8 +158,10 @@ impl Handle {
             })?;
         let path = route().await?.path();
         // A host connection that gets no reply ends only after a timeout.
-        wait_until(async || path != PerfPath::Vxlan || !route().await.is_ok_and(|route| route.is_offering()))
-            .await;
+        wait_until(SETTLE_TIMEOUT, async || {
+            path != PerfPath::Vxlan || !route().await.is_ok_and(|route| route.is_offering())
+        })
+        .await;
         let advice = route().await?.advice(path);
         Ok(PerfResult { path, rtt_us: rtt.as_micros() as u64, bits_per_second, advice })
     }
@@ -182,8 +187,8 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
 }
 
 /// Returns whether a condition came true in time.
-async fn wait_until<F: Future<Output = bool>>(mut holds: impl FnMut() -> F) -> bool {
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
+async fn wait_until<F: Future<Output = bool>>(limit: Duration, mut holds: impl FnMut() -> F) -> bool {
+    let deadline = Instant::now() + limit;
     while !holds().await {
         if Instant::now() >= deadline {
             return false;
