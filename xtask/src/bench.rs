@@ -95,11 +95,16 @@ impl Bench {
     /// Whether Docker's plugin is measured.
     fn with_plugin(self, arguments: &[String]) -> bool {
         match self {
+            Self::Paths if has_applications(arguments) => false,
             Self::Paths => ["swarm", "publish"].iter().any(|mode| includes_mode(arguments, mode)),
             Self::Attach => true,
             Self::Prog | Self::Scale | Self::Nodes | Self::Storm | Self::Report => false,
         }
     }
+}
+
+fn has_applications(arguments: &[String]) -> bool {
+    arguments.iter().any(|argument| argument == "--applications")
 }
 
 /// Whether `--modes` includes a mode, or is absent. The benchmark reports invalid values.
@@ -124,7 +129,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return vm::count::run(rest);
     }
     let (bench, arguments) = Bench::read(&options.arguments);
-    setup::ensure(bench.needs())?;
+    let applications = has_applications(arguments).then_some(Group::Applications);
+    setup::ensure(&[bench.needs(), applications.as_slice()].concat())?;
     let release = bench.needs_release();
     build::overlay(release)?;
     let mut command = bench.command()?;

@@ -5,6 +5,7 @@
 //! affects all modes equally. Two modes are compared by the median ratio of their paired windows. Each window is
 //! checked against the packet counters of its path, and repeated if other processes used the CPUs.
 
+mod applications;
 mod comparisons;
 mod count;
 mod facts;
@@ -42,6 +43,9 @@ fn main() -> ExitCode {
 fn bench(options: &Options) -> Result<()> {
     if !options.count.is_empty() {
         return count::run(&options.count, options);
+    }
+    if options.applications {
+        return applications::run(options);
     }
     let rounds = Rounds::new(options)?;
     let mut lab = Lab::start(&options.modes()?, options.load)?;

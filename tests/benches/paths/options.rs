@@ -47,6 +47,9 @@ pub(crate) struct Options {
     /// With `count`: also print a CPU profile.
     #[arg(long, hide = true, requires = "count")]
     pub(crate) profile: bool,
+    /// Measure the CPU time of nginx, Redis and PostgreSQL instead, on an otherwise idle machine.
+    #[arg(long, conflicts_with_all = ["modes", "figures", "count"])]
+    pub(crate) applications: bool,
     /// Write all figures to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,

@@ -1,5 +1,6 @@
 //! Turns the results of benchmarks and tests into tables of the data file.
 
+mod applications;
 mod control_plane;
 mod figures;
 mod paths;
@@ -48,6 +49,7 @@ pub(crate) fn import(data: &mut Data, text: &str, origin: &Origin) -> Result<()>
         Ok(json) if json[control_plane::CONNECT].is_object() => {
             ("attach", control_plane::attach(&json, origin))
         }
+        Ok(json) if json["applications"].is_array() => ("applications", applications::table(&json, origin)),
         Ok(_) => return paths::import(data, text, &origin.commit),
         Err(_) if text.contains("footprint") => ("idle", figures::idle(text, origin)),
         Err(_) if text.contains("start_time") => ("kubernetes", figures::kubernetes(text, origin)),

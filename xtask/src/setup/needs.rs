@@ -51,6 +51,8 @@ pub(crate) enum Group {
     Booted,
     /// Third-party load generators and profiling in those VMs.
     Count,
+    /// Servers and their load generators.
+    Applications,
     /// Docker engines and the programs in their containers.
     Docker,
     /// The dependency audit, and the type check of the page's script.
@@ -142,6 +144,8 @@ pub(super) const PACKAGES: &[(Group, &str, &[&str])] = &[
     (Group::Booted, "qemu-utils", &["qemu-img"]),
     (Group::Count, "iperf3", &["iperf3"]),
     (Group::Count, "linux-perf", &["perf"]),
+    (Group::Applications, "postgresql-15", &["/usr/lib/postgresql/15/bin/pgbench"]),
+    (Group::Applications, "wrk", &["wrk"]),
     (Group::Docker, "bash", &["bash"]),
     (Group::Docker, "busybox-static", &["busybox"]),
     (Group::Docker, "containerd", &["containerd"]),
