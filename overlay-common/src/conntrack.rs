@@ -1,6 +1,6 @@
 //! The state machine of a tracked connection, and its timeouts.
 //!
-//! It follows flags only. Sequence numbers are left to the endpoints and, for external clients, to netfilter.
+//! It follows flags only. `sequence` decides whether a FIN or RST counts.
 
 use crate::{
     header::protocol,
@@ -96,7 +96,7 @@ impl Progress {
     pub const NEW: u8 = 0;
     /// State: the backend has replied.
     pub const REPLIED: u8 = 1;
-    /// State: the client has sent again after the reply; for TCP, the handshake is complete.
+    /// State: the handshake is complete, a UDP flow has a reply, or a DNS client has sent again after one.
     pub const ESTABLISHED: u8 = 2;
     /// State: both directions have sent a FIN.
     pub const CLOSED: u8 = 3;
@@ -109,9 +109,9 @@ impl Progress {
         Self { seen: now, state: Self::NEW, sent: [0; 2], awaiting: 0 }
     }
 
-    /// Updates the state for a packet. `is_picked_up`: the handshake of this TCP connection was not seen.
+    /// Updates the state for a packet. `needs_only_reply`: see the method of `Connection`.
     #[inline(always)]
-    pub const fn advance(&mut self, segment: Segment, is_picked_up: bool, now: Seconds) {
+    pub const fn advance(&mut self, segment: Segment, needs_only_reply: bool, now: Seconds) {
         let Segment { protocol, flags, is_reply } = segment;
         if is_reply {
             self.sent[0] &= SYN_COUNT - 1;
@@ -143,7 +143,7 @@ impl Progress {
             _ if both & tcp::FIN != 0 => Self::CLOSED,
             // The receiver ignored the RST, for example because it was outside the window.
             Self::RESET if both != 0 => Self::ESTABLISHED,
-            Self::NEW if is_reply && is_picked_up => Self::ESTABLISHED,
+            Self::NEW if is_reply && needs_only_reply => Self::ESTABLISHED,
             Self::NEW if is_reply => Self::REPLIED,
             Self::REPLIED if !is_reply && is_ack => Self::ESTABLISHED,
             state => state,

@@ -30,6 +30,25 @@ pub(crate) mod root {
 }
 
 #[doc(hidden)]
+pub(crate) mod translation {
+    use crate::map::map_type;
+
+    map_type! {
+        /// Unused: the agent measures the rates.
+        pub struct Sample {
+            reserved: [u64; 2],
+        } size 16, align 8
+    }
+
+    map_type! {
+        /// See `Sample`.
+        pub struct Baseline {
+            reserved: [u32; 2],
+        } size 8, align 4
+    }
+}
+
+#[doc(hidden)]
 pub(crate) mod entropy {
     #[deprecated = "use `mac_pair`"]
     pub use crate::entropy::mac_pair as stations;

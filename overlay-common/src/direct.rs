@@ -3,14 +3,32 @@
 //! A direct probe is such a packet, between addresses of the two nodes' endpoints. The agent wraps it in VXLAN headers so
 //! that it can use an ordinary socket, and `to_underlay` removes them. The other node checks its source like any other, and
 //! replies over VXLAN.
+//!
+//! A filter may drop only some addresses, protocols or ports. So the programs report samples of what they route directly, and
+//! the agent sends probes that imitate them.
 
-use crate::map::map_type;
+use crate::{header::protocol, map::map_type};
 
 /// Maximum number of entries in `DIRECT_PATHS`.
 pub const MAX_DIRECT_PATHS: u32 = 8192;
 
 /// The source and destination port of a probe: the discard service. Containers' packets with these ports use VXLAN.
 pub const PROBE_PORTS: [u8; 4] = [0, 9, 0, 9];
+
+/// The TTL of a probe, which alone marks an imitation. Containers' packets with this TTL use VXLAN.
+pub const PROBE_TTL: u8 = 222;
+
+/// What stands for a packet's service, given the start of its transport header. Clients mostly have the higher port.
+#[inline(always)]
+pub fn service_port(number: u8, [a, b, c, d]: [u8; 4]) -> u16 {
+    match number {
+        protocol::TCP | protocol::UDP | protocol::SCTP => {
+            u16::from_be_bytes([a, b]).min(u16::from_be_bytes([c, d]))
+        }
+        protocol::ICMP | protocol::ICMPV6 => a.into(),
+        _ => 0,
+    }
+}
 
 /// Where a probe's frame holds its reply, a `Probe`: after the longest headers, those of TCP over IPv6.
 pub const REPLY_OFFSET: usize = 14 + 40 + 20;

@@ -155,6 +155,12 @@ impl FrameV4 {
         }
     }
 
+    /// The TTL.
+    #[inline(always)]
+    pub const fn ttl(&self) -> u8 {
+        u32::from_ne_bytes(self.frag_ttl_proto).to_ne_bytes()[2]
+    }
+
     /// TOS.
     #[inline(always)]
     pub const fn tos(&self) -> u8 {
@@ -182,6 +188,12 @@ impl FrameV4 {
 }
 
 impl FrameV6 {
+    /// The hop limit.
+    #[inline(always)]
+    pub const fn ttl(&self) -> u8 {
+        self.hop_limit
+    }
+
     /// The protocol of a fast-path packet; `None` for any other packet.
     #[inline(always)]
     pub const fn protocol(&self) -> Option<u8> {

@@ -37,6 +37,7 @@ pub mod policy;
 pub mod probe;
 pub mod reply;
 pub mod sctp;
+pub mod sequence;
 pub mod tcp;
 pub mod translation;
 mod vni;

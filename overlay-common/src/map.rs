@@ -112,6 +112,8 @@ impl NodeConfig {
     pub const DIRECT: u32 = 4;
     /// Flag: TC balances published ports.
     pub const BALANCES: u32 = 8;
+    /// Flag: TC also serves their local backends.
+    pub const BALANCES_LOCAL: u32 = 16;
 
     /// Creates the configuration of a node with at most one VTEP address per family and no anchors; `udp_port` in host
     /// order.

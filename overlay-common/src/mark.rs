@@ -36,7 +36,7 @@ pub const PROBE: u32 = 0x6f76_2000;
 /// The mark of a direct probe from the agent, which `to_underlay` decapsulates.
 pub const DIRECT_PROBE: u32 = PROBE | 1;
 
-/// The mark of the agent's request to close a host connection that has timed out.
+/// The mark of the agent's request to poll a host connection.
 pub const TIMEOUT: u32 = PROBE | 2;
 
 /// The mark of a clone that is recirculated to become a `Message`, whose number is in the lowest four bits.

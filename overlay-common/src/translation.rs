@@ -1,22 +1,26 @@
 //! Translation: a bulk TCP flow moves to a TCP connection between the two hosts' own addresses, its *host connection*, so
-//! that the NIC's offloads apply. `docs/translation.md` specifies the protocol.
+//! that the NIC's offloads apply. `docs/translation-protocol.md` specifies the protocol.
 //!
 //! Both directions of a flow run concurrently and take no lock. A lost update costs speed at most, because what decides
 //! where a segment goes is written once, and a closed connection never opens again.
 
 mod connection;
 mod flow;
-mod rate;
+mod identity;
+mod path;
 pub mod wire;
 
 #[cfg(test)]
 mod tests;
 
 pub use self::{
-    connection::{Frame, HostKey, IDLE, Receiving, Sending, Translation},
-    flow::{Backoff, BulkFlow, FlowKey, Losses, Path, THRESHOLD_BYTES},
-    rate::{Baseline, Sample},
+    connection::{IDLE, Micros, Receiving, Sending, Translation},
+    flow::{Backoff, BulkFlow, EARLY_THRESHOLD_BYTES, FlowKey, Losses, THRESHOLD_BYTES},
+    identity::{Frame, HostKey},
+    path::{Advice, Path},
 };
+#[doc(hidden)]
+pub use crate::deprecated::translation::*;
 use crate::map::map_type;
 
 /// Capacity of `BULK_FLOWS` and of `TRANSLATIONS`, which includes those in TIME-WAIT.
@@ -121,7 +125,7 @@ impl Message {
     }
 }
 
-/// Why a host connection ends. All but `Finished` and `Comparing` are failures of its path.
+/// Why a host connection ends. `Path::end` decides which of these count against its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Ending {
@@ -141,11 +145,11 @@ pub enum Ending {
     Lossy,
     /// There was no room for it, or no free port.
     TableFull,
-    /// It loses packets or is slow, and its flow has sent too little in VXLAN lately to tell whether that is better.
+    /// It loses packets, and its flow has sent too little in VXLAN lately to tell whether that is better.
     Comparing,
     /// Only its SYNs have passed.
     HalfOpen,
-    /// Its flow was much faster in VXLAN.
+    /// Its path is much faster in VXLAN.
     Slow,
 }
 

@@ -19,8 +19,8 @@ pub(crate) use self::{
         set_fragment, track_bulk, track_port,
     },
     counters::{count, count_drop},
-    direct::{is_direct_net, is_direct_path},
-    events::{EventRecord, admit_event, count_lost_event, submit_event},
+    direct::{is_direct_net, is_direct_path, is_sample_due, nanos},
+    events::{EventRecord, admit_event, count_lost_event, submit_event, submit_sample},
     loops::repeat,
     multicast::{
         charge_rate, copies, floods_neigh, has_multicast, is_within_burst, is_within_rate, listener,
@@ -34,7 +34,7 @@ pub(crate) use self::{
     published::published,
     services::{affinity, backend, count_flow, serving, set_affinity, vip},
     translation::{
-        add_bulk_flow, add_translation, bulk_flow, bulk_path, delete_bulk_flow, ensure_bulk_path, millis,
-        source_ports, translation,
+        add_bulk_flow, add_translation, bulk_flow, bulk_path, delete_bulk_flow, ensure_bulk_path, micros,
+        millis, source_ports, translation,
     },
 };

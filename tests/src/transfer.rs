@@ -45,6 +45,15 @@ impl Pair {
         Self { client, server }
     }
 
+    /// Marks the IPv4 packets of both ends.
+    #[must_use]
+    pub fn with_dscp(self, dscp: u8) -> Self {
+        for stream in [&self.client, &self.server] {
+            rustix::net::sockopt::set_ip_tos(stream, dscp << 2).expect("set");
+        }
+        self
+    }
+
     /// Sends these numbers of bytes from the client and from the server at once. Returns the longest pause of a receiver.
     pub fn transfer(&self, seed: u64, [up, down]: [usize; 2]) -> io::Result<Duration> {
         let directions =

@@ -19,7 +19,7 @@ imagePullSecrets: []
 # With allow_ips_annotation (default false), whoever can create a pod can give it additional source addresses.
 kubernetes: {}
 # Keys of [node] in overlay.toml: underlay_mode (default "auto"), xdp_load_balancing and tc_load_balancing
-# (default false), endpoints (default "auto", which is veth).
+# (default false; "all" includes local backends in TC), endpoints (default "auto", which is veth).
 # With either load balancing, NodePorts and load balancer addresses bypass the host's firewall.
 # With public_address: external-ip, nodes behind 1:1 NAT also reach each other at their ExternalIP. Set
 # kubernetes.encrypted with it.

@@ -10,7 +10,9 @@ use super::{Backend, map_type};
 use crate::{
     Ip16, MacAddr,
     conntrack::{Progress, Seconds, Timeouts},
-    copy, entropy,
+    copy, dns, entropy,
+    header::protocol,
+    sequence::Sequence,
 };
 
 /// The smallest and the largest capacity of the table, in established connections.
@@ -71,10 +73,10 @@ impl ConnectionKey {
         copy(&mut self.dst, &entry.src);
         (self.src_port, self.dst_port) = (entry.dst_port, entry.src_port);
         (self.ifindex, self.protocol) = (key.ifindex, key.protocol);
-        if entry.has(Connection::BYPASS) {
+        if entry.has(Connection::BYPASS | Connection::LOCAL) {
             self.ifindex = if entry.has(Connection::REPLY) { Self::NO_PORT } else { entry.host_port };
         }
-        self.direction = key.direction ^ u8::from(!entry.has(Connection::HAIRPIN));
+        self.direction = key.direction ^ u8::from(!entry.has(Connection::HAIRPIN | Connection::LOCAL));
         let has_via = entry.has(Connection::RETURN_PATH) && entry.has(Connection::REPLY);
         self.via = MacAddr::from_word(if has_via { entry.mac.word() } else { 0 });
     }
@@ -107,7 +109,8 @@ map_type! {
         pub vip: Ip16,
         /// See `host_port`.
         pub vip_port: [u8; 2],
-        reserved: [u8; 6],
+        /// What this direction of a TCP connection has sent; unused with `Connection::POLICY`.
+        pub sequence: Sequence,
     } size 88, align 8
 }
 
@@ -140,6 +143,18 @@ impl Connection {
     pub const OWN_NODE: u16 = 1 << 12;
     /// With `SERVICE`: a container has addressed a published port or a host port of a node, in place of a VIP.
     pub const PUBLISHED: u16 = 1 << 13;
+    /// With `BYPASS` or `ALIAS`: the backend is on this node. `host_port` is its port, where the replies are outbound.
+    pub const LOCAL: u16 = 1 << 14;
+
+    /// Whether the first reply establishes the connection of an original entry. A UDP client may never send again, and must
+    /// keep its entry; DNS queries are too many for that, and need none afterwards.
+    #[inline(always)]
+    pub const fn needs_only_reply(&self, key: &ConnectionKey) -> bool {
+        self.has(Self::PICKED_UP)
+            || key.protocol == protocol::UDP
+                && u16::from_be_bytes(key.dst_port) != dns::PORT
+                && u16::from_be_bytes(key.src_port) != dns::PORT
+    }
 
     /// Whether any of these flags is set.
     #[inline(always)]
@@ -173,6 +188,7 @@ impl Connection {
         (self.src_port, self.dst_port) = (key.dst_port, key.src_port);
         copy(&mut self.mac, mac);
         (self.flags, self.id, self.progress) = (original.flags | Self::REPLY, original.id, original.progress);
+        self.sequence = Sequence::UNKNOWN;
     }
 
     /// The index of the connection's class in `ConntrackUsage`.
@@ -312,7 +328,9 @@ impl PortTracking {
                 self.has_published = 1;
             }
         }
-        if original.has(Connection::RETURN_PATH | Connection::RESERVATION | Connection::POLICY) {
+        if original
+            .has(Connection::RETURN_PATH | Connection::RESERVATION | Connection::POLICY | Connection::LOCAL)
+        {
             return;
         }
         if self.is_client == 0 {

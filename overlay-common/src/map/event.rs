@@ -55,6 +55,8 @@ impl Event {
     pub const OWN_NODE: u32 = 1 << 14;
     /// It is the first reply of its connection, and a RST or an ICMP error.
     pub const ERROR_REPLY: u32 = 1 << 15;
+    /// It is a sample of the directly routed packets, with the MAC addresses of the nodes.
+    pub const DIRECT: u32 = 1 << 16;
 
     /// Whether any of these flags is set.
     #[inline(always)]

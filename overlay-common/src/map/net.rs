@@ -8,7 +8,7 @@ use crate::Ip16;
 map_type! {
     /// The value of `NETS`, whose key is a VNI in host order.
     pub struct Net {
-        /// Bits of `Net::ENCRYPTED`, `SHARED_VNI` and `DIRECT`.
+        /// Bits of `Net::ENCRYPTED`, `SHARED_VNI`, `DIRECT` and `TRANSLATED`.
         pub flags: u32,
         /// First address of the network's first IPv4 subnet, as a number in host order.
         pub subnet: u32,
@@ -33,6 +33,8 @@ impl Net {
     pub const SHARED_VNI: u32 = 2;
     /// Flag: this node routes the network directly, and replies to probes for that.
     pub const DIRECT: u32 = 4;
+    /// Flag: the network's endpoints accept offers of translation.
+    pub const TRANSLATED: u32 = 8;
 
     /// A network without a subnet, without a slice and without a gateway.
     pub const fn new(flags: u32) -> Self {

@@ -1,11 +1,14 @@
 //! The state machine of a host connection.
 
+mod handshake;
+mod poll;
+
+pub use self::poll::Micros;
 use super::{
-    BulkFlow, Ending, FlowKey, Losses, Message, Millis, Segment, is_after, is_just_before,
-    rate::Baseline,
+    BulkFlow, Ending, FlowKey, Frame, Losses, Message, Millis, Segment, is_after, is_just_before,
     wire::{self, Kind},
 };
-use crate::{Ip16, copy, map::map_type, tcp};
+use crate::map::map_type;
 
 /// Segments are translated for this long, plus the round-trip time, after the last one from the other node. It is below
 /// TCP's shortest retransmission timeout, so the retransmission finds both directions back in VXLAN.
@@ -22,39 +25,6 @@ const TIMESTAMPED_LEN: u8 = 32;
 const MAX_DISTANCE: u32 = 1 << 28;
 
 map_type! {
-    /// The key of `TRANSLATIONS`: a host connection, as this node sends it.
-    pub struct HostKey {
-        /// The other node's VTEP address.
-        pub peer: Ip16,
-        /// As in `FlowKey`.
-        pub ports: u32,
-        pad: u32,
-    } size 24, align 8
-}
-
-impl HostKey {
-    /// The key of the connection with these ports.
-    #[inline(always)]
-    pub const fn new(peer: Ip16, ports: u32) -> Self {
-        Self { peer, ports, pad: 0 }
-    }
-}
-
-map_type! {
-    /// What a translated segment does not carry of its frame, besides the addresses and ports.
-    pub struct Frame {
-        /// The destination, as `MacAddr::word`.
-        pub dst: u64,
-        /// The source, likewise.
-        pub src: u64,
-        /// VNI in host order.
-        pub vni: u32,
-        /// The TTL or hop limit in the lowest byte, and in the upper half IPv4's flags.
-        pub hop: u32,
-    } size 24, align 8
-}
-
-map_type! {
     /// The value of `TRANSLATIONS`: a host connection, and the flow that it carries.
     pub struct Translation {
         /// The flow. It never changes.
@@ -64,7 +34,9 @@ map_type! {
         /// Likewise for the other node.
         pub inbound: Frame,
         losses: Losses,
-        baseline: Baseline,
+        /// While `is_timing`, when the ping of `poll` was sent; afterwards its round-trip time.
+        delay: Micros,
+        reserved: u32,
         /// The other node's index in `VTEPS`.
         pub vtep_index: u32,
         /// This node's initial sequence number, plus 1.
@@ -83,7 +55,9 @@ map_type! {
         rtt: Millis,
         state: u8,
         ending: u8,
-        pad: [u8; 2],
+        is_timing: u8,
+        /// 1 from a retransmission timeout until the other node says what it has received.
+        is_in_doubt: u8,
     } size 160, align 8
 }
 
@@ -126,70 +100,6 @@ const PINGED: u8 = 6;
 const ESTABLISHED: u8 = 7;
 
 impl Translation {
-    #[inline(always)]
-    const fn open(&mut self, flow: &FlowKey, state: u8, now: Millis) {
-        copy(&mut self.flow, flow);
-        self.losses.clear();
-        self.baseline.clear();
-        (self.heard, self.asked, self.advanced, self.closed) = (now, Millis::NONE, now, Millis::NONE);
-        (self.state, self.rtt) = (state, Millis::NONE);
-    }
-
-    #[inline(always)]
-    const fn start_sending(&mut self, frame: &Frame, vtep_index: u32, segment: &Segment) {
-        copy(&mut self.outbound, frame);
-        (self.vtep_index, self.first, self.translated) = (vtep_index, segment.seq, segment.seq);
-        self.losses.resume(segment.end());
-    }
-
-    /// Makes this a connection that this node offers, after a segment of its flow.
-    #[inline(always)]
-    pub const fn offer(
-        &mut self,
-        flow: &FlowKey,
-        frame: &Frame,
-        vtep_index: u32,
-        segment: &Segment,
-        now: Millis,
-    ) {
-        self.open(flow, OFFERED, now);
-        self.start_sending(frame, vtep_index, segment);
-    }
-
-    /// Makes this a connection that the other node has offered, with its frames and its first sequence number.
-    #[inline(always)]
-    pub const fn invite(&mut self, flow: &FlowKey, frame: &Frame, seq: u32, now: Millis) {
-        self.open(flow, INVITED, now);
-        copy(&mut self.inbound, frame);
-        self.seen = seq;
-    }
-
-    /// Accepts that offer if it is pending, now that a segment of the flow leaves for that node. Returns whether it was.
-    #[inline(always)]
-    pub const fn accept(&mut self, frame: &Frame, vtep_index: u32, segment: &Segment, now: Millis) -> bool {
-        if self.state != INVITED {
-            return false;
-        }
-        self.start_sending(frame, vtep_index, segment);
-        (self.state, self.heard) = (ACCEPTED, now);
-        true
-    }
-
-    /// Records the other node's acceptance, with its frames and its first sequence number.
-    #[inline(always)]
-    pub const fn agree(&mut self, frame: &Frame, seq: u32, now: Millis) {
-        if self.is_offered() {
-            copy(&mut self.inbound, frame);
-            (self.seen, self.state, self.heard) = (seq, AGREED, now);
-        }
-    }
-
-    /// Whether this node's offer awaits its reply.
-    #[inline(always)]
-    pub const fn is_offered(&self) -> bool {
-        self.state == OFFERED && self.is_open()
-    }
-
     /// Whether the handshake is complete, or was when the connection closed.
     #[inline(always)]
     pub const fn is_established(&self) -> bool {
@@ -206,6 +116,17 @@ impl Translation {
     #[inline(always)]
     pub const fn sent(&self) -> u32 {
         self.losses.sent
+    }
+
+    /// The bytes that the container has sent since the offer, on either path. They wrap around.
+    pub const fn bytes(&self) -> u32 {
+        self.losses.sent.wrapping_sub(self.first)
+    }
+
+    /// Whether it has carried enough without loss to show that its path works.
+    #[inline(always)]
+    pub const fn is_clean(&self) -> bool {
+        self.losses.is_clean()
     }
 
     /// The time since the other node last sent.
@@ -249,6 +170,17 @@ impl Translation {
         self.state >= SYN_SENT || matches!(ending, Ending::Rewritten)
     }
 
+    /// Records a segment of its flow, and returns whether that is a retransmission.
+    #[inline(always)]
+    pub const fn record(&mut self, segment: &Segment, now: Millis) -> bool {
+        let before = self.losses.sent;
+        let is_repeat = self.losses.send(segment);
+        if self.losses.sent != before {
+            self.advanced = now;
+        }
+        is_repeat
+    }
+
     /// Decides about a segment of its flow without a SYN, FIN or RST. `is_bulk`: it is a GSO packet.
     #[inline(always)]
     pub const fn send(
@@ -258,31 +190,25 @@ impl Translation {
         is_bulk: bool,
         now: Millis,
     ) -> Sending {
-        let (lease, before) = (LEASE.0 + self.rtt.0, self.losses.sent);
-        let is_repeat = self.losses.send(segment);
-        if self.losses.sent != before {
-            self.advanced = now;
-        }
-        if self.state == AGREED {
-            (self.state, self.heard) = (SYN_SENT, now);
+        let (lease, is_repeat) = (LEASE.0 + self.rtt.0, self.record(segment, now));
+        if self.connect(now) {
             return Sending::Post(Message::Syn);
         }
-        if self.state != ESTABLISHED {
+        if self.state != ESTABLISHED || self.is_in_doubt != 0 {
             return Sending::Tunnel;
-        }
-        if let Some(ending) = self.baseline.judge(&mut flow.sample, now) {
-            return Sending::End(ending);
         }
         if is_repeat {
             if !is_just_before(segment.seq, self.translated) || is_just_before(segment.seq, self.first) {
                 return Sending::Tunnel;
             }
-            if now.since(self.advanced).0 > lease {
-                return Sending::End(Ending::Stalled);
-            }
-            self.losses.lose(segment.seq);
+            self.losses.lose(segment);
             return match self.losses.judge(&flow.losses) {
                 Some(ending) => Sending::End(ending),
+                // A receiver that waits for a CPU causes a timeout too.
+                None if now.since(self.advanced).0 > lease => {
+                    (self.is_in_doubt, self.asked) = (1, now);
+                    Sending::Post(Message::Ping)
+                }
                 None => Sending::Tunnel,
             };
         }
@@ -326,7 +252,11 @@ impl Translation {
             Kind::Syn => self.receive_syn(segment, now),
             _ if self.state < SYN_RECEIVED => Receiving::Stray,
             Kind::Data if !fits || self.state == SYN_RECEIVED => Receiving::Stray,
+            Kind::Ping | Kind::Pong if self.is_in_doubt != 0 && is_after(self.translated, segment.ack) => {
+                Receiving::End(Ending::Stalled)
+            }
             Kind::Data | Kind::Ping | Kind::Pong => {
+                self.is_in_doubt &= matches!(kind, Kind::Data) as u8;
                 if self.asked.0 != Millis::NONE.0 {
                     (self.rtt, self.asked) = (now.since(self.asked), Millis::NONE);
                 }
@@ -343,23 +273,6 @@ impl Translation {
         }
     }
 
-    #[inline(always)]
-    const fn receive_syn(&mut self, segment: &Segment, now: Millis) -> Receiving {
-        let is_reply = segment.flags & tcp::ACK != 0;
-        if self.state != if is_reply { SYN_SENT } else { ACCEPTED } {
-            return Receiving::Stray;
-        }
-        // Both paths share the containers' sequence numbers.
-        let next = segment.seq.wrapping_add(1);
-        if next != self.seen || is_reply && segment.ack != self.first || !wire::is_intact_syn(segment) {
-            // The middlebox passes only a RST that acknowledges its own number.
-            self.seen = next;
-            return Receiving::End(Ending::Rewritten);
-        }
-        (self.state, self.heard, self.asked) = (if is_reply { PINGED } else { SYN_RECEIVED }, now, now);
-        Receiving::Reply(if is_reply { Message::Ping } else { Message::SynAck })
-    }
-
     /// The TCP header of a message.
     #[inline(always)]
     pub const fn segment(&self, message: Message) -> Segment {
@@ -368,6 +281,8 @@ impl Translation {
             Message::Offer | Message::Accept => self.first,
             // The window of a SYN is not scaled, so a firewall admits no gap yet.
             Message::Ping | Message::Pong | Message::Reset if self.state != ESTABLISHED => self.first,
+            // The pong then shows whether the last byte has arrived.
+            Message::Ping if self.is_in_doubt != 0 => self.translated.wrapping_sub(1),
             Message::Ping | Message::Pong | Message::Reset => self.losses.sent,
         };
         wire::message(message, seq, self.seen, self.ending)

@@ -1,11 +1,13 @@
-//! When a flow is worth a host connection, and when its path is not.
+//! When a flow is worth a host connection, and when it loses too much there.
 
-use super::{Ending, HostKey, Millis, Segment, is_after, is_just_before, rate::Sample};
+use super::{Ending, HostKey, Millis, Segment, is_after, is_just_before};
 use crate::{Ip16, map::map_type};
 
-/// A flow is offered after this many bytes. Below that, the handshake costs more than it saves.
+/// A flow is offered after this many bytes.
 pub const THRESHOLD_BYTES: u32 = 256 << 10;
-/// A path's losses are compared after this many episodes.
+/// Likewise on a path that is known to work. Below that, the handshake costs more than it saves.
+pub const EARLY_THRESHOLD_BYTES: u32 = 64 << 10;
+/// A flow's losses are compared after this many episodes.
 const SAMPLE_EPISODES: u32 = 16;
 /// VXLAN counts as better only if it would be with this many more episodes, since a short sample may have none by chance.
 const MARGIN_EPISODES: u64 = 4;
@@ -68,13 +70,19 @@ impl Losses {
         is_repeat
     }
 
-    /// Records the loss of the segment with this sequence number.
+    /// Records a retransmission. That of the last segment is a tail loss probe (RFC 8985), which a busy receiver causes too.
     #[inline(always)]
-    pub(super) const fn lose(&mut self, seq: u32) {
-        if !is_just_before(seq, self.recover) {
+    pub(super) const fn lose(&mut self, segment: &Segment) {
+        if !is_just_before(segment.seq, self.recover) && segment.end() != self.sent {
             self.recover = self.sent;
             self.episodes += 1;
         }
+    }
+
+    /// Whether the sample has more bytes than can be in flight, and too few episodes to end a connection.
+    #[inline(always)]
+    pub(super) const fn is_clean(&self) -> bool {
+        self.bytes > LOSSLESS_BYTES / 2 * (self.episodes as u64 + 1)
     }
 
     /// Why a complete sample ends its connection, given the flow's losses in VXLAN. Otherwise the next sample starts.
@@ -137,7 +145,9 @@ map_type! {
         pub host: HostKey,
         /// Its losses in VXLAN.
         pub(super) losses: Losses,
-        pub(super) sample: Sample,
+        reserved: [u32; 3],
+        /// When it last sent.
+        active: Millis,
         /// Keeps it in VXLAN after its host connections have failed.
         pub backoff: Backoff,
         /// The sequence number from which its bytes count towards an offer.
@@ -158,8 +168,7 @@ impl BulkFlow {
     /// Returns to VXLAN, at a sequence number.
     #[inline(always)]
     pub const fn resume(&mut self, seq: u32, now: Millis) {
-        self.start = seq;
-        self.sample.restart(now);
+        (self.start, self.active) = (seq, now);
         self.losses.resume(seq);
     }
 
@@ -167,58 +176,30 @@ impl BulkFlow {
     #[inline(always)]
     pub const fn send(&mut self, segment: &Segment, now: Millis) -> bool {
         if self.losses.send(segment) {
-            self.losses.lose(segment.seq);
+            self.losses.lose(segment);
         }
-        self.losses.sent.wrapping_sub(self.start) >= THRESHOLD_BYTES && !self.backoff.is_waiting(now)
+        self.is_ready(THRESHOLD_BYTES, now)
+    }
+
+    /// Whether it has sent this many bytes in VXLAN, and may be offered.
+    #[inline(always)]
+    pub const fn is_ready(&self, threshold_bytes: u32, now: Millis) -> bool {
+        self.losses.sent.wrapping_sub(self.start) >= threshold_bytes && !self.backoff.is_waiting(now)
     }
 
     /// Records a segment on either path.
     #[inline(always)]
-    pub const fn refresh(&mut self, segment: &Segment, now: Millis) {
-        self.sample.add(segment.len, now);
+    pub const fn refresh(&mut self, _segment: &Segment, now: Millis) {
+        self.active = now;
+    }
+
+    /// The time since its last segment.
+    pub const fn idle(&self, now: Millis) -> Millis {
+        now.since(self.active)
     }
 
     /// Whether it has been idle for long enough to be deleted.
     pub const fn is_expired(&self, now: Millis) -> bool {
-        now.since(self.sample.active).0 > MEMORY.0
-    }
-}
-
-map_type! {
-    /// The value of `BULK_PATHS`, whose key is a VTEP's address: the result of the last host connection to it.
-    pub struct Path {
-        /// Keeps new flows in VXLAN.
-        pub backoff: Backoff,
-        ending: u32,
-    } size 12, align 4
-}
-
-impl Path {
-    /// Before any failure.
-    pub const WORKING: Self = Self { backoff: Backoff::NONE, ending: Ending::Finished as u32 };
-
-    /// Records that a host connection is established. It may yet fail, so the backoff stays.
-    #[inline(always)]
-    pub const fn establish(&mut self) {
-        self.ending = Ending::Finished as u32;
-    }
-
-    /// Records the end of a host connection.
-    #[inline(always)]
-    pub const fn end(&mut self, ending: Ending, now: Millis) {
-        if matches!(ending, Ending::Finished | Ending::Comparing) {
-            *self = Self { backoff: Backoff::NONE, ending: ending as u32 };
-            return;
-        }
-        self.backoff.fail(now);
-        // The other node ignores offers while it backs off, which must not hide the cause.
-        if !matches!(ending, Ending::NotAccepted) || self.ending == Ending::Finished as u32 {
-            self.ending = ending as u32;
-        }
-    }
-
-    /// Why the last host connection has ended; `Ending::Finished` also while it is open.
-    pub const fn ending(&self) -> Ending {
-        Ending::from_number(self.ending as u8)
+        self.idle(now).0 > MEMORY.0
     }
 }

@@ -162,21 +162,36 @@ fn an_ignored_offer_does_not_hide_an_earlier_failure() {
 }
 
 #[test]
-fn a_timeout_or_more_losses_than_in_vxlan_end_a_connection() {
-    let [mut sender, _] = established();
-    let (_, lost) = sender.send(GSO, 2);
-    assert_eq!(
-        [100, 250].map(|now| sender.repeat(&lost, now)),
-        [Sending::Tunnel, Sending::End(Ending::Stalled)]
-    );
+fn a_timeout_ends_a_connection_only_if_the_path_has_lost_the_data() {
+    for has_arrived in [true, false] {
+        let mut sides = established();
+        let (_, data) = sides[0].send(GSO, 2);
+        if has_arrived {
+            sides[1].receive(&data, 2);
+        }
+        let sent = [152, 153, 154].map(|now| sides[0].repeat(&data, now));
+        assert_eq!(sent, [Sending::Tunnel, Sending::Post(Message::Ping), Sending::Tunnel]);
+        assert_eq!(sides[0].connection.timeout(Millis(1154)), Some(Ending::Stalled));
+        let has_stalled = exchange(&mut sides, Message::Ping, 155, |_| {}) == Receiving::End(Ending::Stalled);
+        assert_eq!(
+            (has_stalled, sides[0].send(GSO, 156).0 == Sending::Translate),
+            (!has_arrived, has_arrived)
+        );
+    }
+}
 
+#[test]
+fn more_losses_than_in_vxlan_end_a_connection() {
     for (vxlan_packets, per_loss, expected) in
         [(5, 100, Some(Ending::Comparing)), (1000, 100, Some(Ending::Lossy)), (1000, 10, None)]
     {
         let [mut sender, _] = established();
         for index in 1..vxlan_packets {
             let segment = sender.segment(index * GSO, GSO);
-            (0..=u32::from(index % per_loss == 0)).for_each(|_| _ = sender.flow.send(&segment, Millis(1)));
+            sender.flow.send(&segment, Millis(1));
+            if index % per_loss == 0 {
+                sender.flow.send(&Segment { len: 1400, ..segment }, Millis(1));
+            }
         }
         let end = (0..64).find_map(|_| {
             let [lost, also_lost, ..] = [(); 10].map(|()| sender.send(GSO, 2).1);
@@ -190,24 +205,46 @@ fn a_timeout_or_more_losses_than_in_vxlan_end_a_connection() {
 }
 
 #[test]
-fn a_connection_ends_if_its_flow_was_much_faster_in_vxlan() {
-    // The flow sends a GSO packet per millisecond in VXLAN, and then one per interval.
-    for (vxlan_millis, interval, expected) in [
-        (900, 70, Some(Ending::Slow)),
-        (5, 70, Some(Ending::Comparing)),
-        (900, 3, None),
-        // The application pauses.
-        (900, 200, None),
-    ] {
-        let mut sides = agreed();
-        (1..vxlan_millis).for_each(|now| _ = sides[0].send(GSO, now));
-        exchange(&mut sides, Message::Syn, vxlan_millis, |_| {});
-        let end = (vxlan_millis..5000).step_by(interval).find_map(|now| {
-            exchange(&mut sides, Message::Ping, now, |_| {});
-            Some(sides[0].send(GSO, now).0).filter(|sent| *sent != Sending::Translate)
-        });
-        assert_eq!(end, expected.map(Sending::End), "{vxlan_millis} ms in VXLAN, then every {interval} ms");
+fn an_application_that_slows_down_keeps_its_connection() {
+    let mut sides = agreed();
+    (1..900).for_each(|now| _ = sides[0].send(GSO, now));
+    exchange(&mut sides, Message::Syn, 900, |_| {});
+    for now in (900..5000).step_by(70) {
+        exchange(&mut sides, Message::Ping, now, |_| {});
+        let (sending, last) = sides[0].send(500, now);
+        assert_eq!([sending, sides[0].repeat(&last, now)], [Sending::Translate, Sending::Tunnel]);
     }
+}
+
+#[test]
+fn only_three_failures_in_a_row_delay_other_flows() {
+    use Ending::{Comparing, Finished, NotAccepted, Stalled, TableFull};
+    let admits = |has_worked: bool, endings: &[Ending]| {
+        let mut path = Path::WORKING;
+        if has_worked {
+            path.establish();
+        }
+        for ending in endings {
+            path.end(*ending, Millis(1));
+        }
+        path.admits(Millis(2))
+    };
+    assert!(admits(true, &[Stalled; 2]) && !admits(true, &[Stalled; 3]));
+    assert!(admits(true, &[Stalled, Stalled, Finished, Stalled, Stalled]));
+    assert!(admits(true, &[NotAccepted; 3]) && !admits(false, &[NotAccepted; 3]));
+    assert!(admits(true, &[Comparing; 3]) && admits(true, &[TableFull; 3]));
+}
+
+#[test]
+fn a_poll_times_a_ping_until_the_connection_is_idle() {
+    let [Side { mut connection, .. }, _] = established();
+    assert_eq!(connection.poll(Millis(2), Micros::at(2_000_000)), Receiving::Reply(Message::Ping));
+    assert_eq!(connection.delay(), None);
+    for nanos in [2_300_000, 9_000_000] {
+        connection.time_pong(Micros::at(nanos));
+        assert_eq!(connection.delay().map(|delay| delay.as_micros()), Some(300));
+    }
+    assert_eq!(connection.poll(Millis(10_002), Micros::at(0)), Receiving::End(Ending::Finished));
 }
 
 #[test]

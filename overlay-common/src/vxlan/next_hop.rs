@@ -38,6 +38,12 @@ impl Via {
         }
     }
 
+    /// The neighbour with an address family, and an address in little-endian words.
+    #[inline(always)]
+    pub const fn from_words(family: u8, [low, high]: [u64; 2], ifindex: u32) -> Self {
+        Self { family: family as u32, addr: ((high as u128) << 64 | low as u128).to_le_bytes(), ifindex }
+    }
+
     /// The neighbour's address, for the programs.
     #[inline(always)]
     pub const fn ip(&self) -> Ip16 {

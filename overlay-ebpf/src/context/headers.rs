@@ -1,6 +1,6 @@
 //! The offsets and flags that connection tracking has parsed.
 
-use overlay_common::{Ip16, MacAddr, header::protocol, map::ConnectionKey};
+use overlay_common::{Ip16, MacAddr, header::protocol, map::ConnectionKey, sequence::Numbers};
 
 use crate::packet::{ETH, MAX_OFFSET};
 
@@ -23,6 +23,8 @@ pub(crate) struct Headers {
     pub(crate) flags: u8,
     /// Bits of `Headers::V6`, `FIRST_FRAGMENT` and `LATER_FRAGMENT`.
     pub(crate) bits: u8,
+    /// Valid only for a TCP segment.
+    pub(crate) numbers: Numbers,
 }
 
 impl Headers {

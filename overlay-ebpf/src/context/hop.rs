@@ -51,6 +51,12 @@ impl Hop {
         Self { fdb, dst: zero(), src: zero(), vni, mtu: 0, is_routed: false }
     }
 
+    /// Keeps the local endpoint's port from tracking a packet whose connection has its reply entry there.
+    #[inline(always)]
+    pub(crate) const fn skip_tracking(&mut self) {
+        self.fdb = Fdb::local(self.fdb.to()).with_policy(self.fdb.has_policy());
+    }
+
     /// Rewrites the MAC addresses.
     #[inline(always)]
     pub(crate) const fn write_macs(&self, eth: &mut Eth) {

@@ -38,17 +38,17 @@ impl Pair {
 
     /// Looks up the twin. `None` if it has been evicted or replaced, which ends the connection.
     #[inline(always)]
-    pub(crate) fn load_twin(&mut self, has_external: bool) -> Option<Stored> {
+    pub(crate) fn load_twin(&mut self) -> Option<Stored> {
         let (this, twin) = self.both();
         twin.key.set_twin(&this.key, &this.entry);
-        twin.load(has_external).filter(|_| twin.entry.id == this.entry.id)
+        twin.load_beside(&this.entry).filter(|_| twin.entry.id == this.entry.id)
     }
 
     /// Deletes the entry, and its twin if it has one.
     #[inline(always)]
-    pub(crate) fn delete(&mut self, has_external: bool) {
+    pub(crate) fn delete(&mut self) {
         let has_twin = !self.this().entry.has(Connection::RESERVATION | Connection::ALIAS);
-        if has_twin && self.load_twin(has_external).is_some() {
+        if has_twin && self.load_twin().is_some() {
             self.both().1.delete();
         }
         self.this().delete();
@@ -79,7 +79,8 @@ impl Pair {
     #[inline(always)]
     pub(crate) fn demote(&mut self) {
         let (original, reply) = self.ordered();
-        let _stored = (original.store(), reply.store());
+        original.store_again();
+        reply.store_again();
         reply.delete_assured();
         original.delete_assured();
     }

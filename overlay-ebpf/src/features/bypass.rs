@@ -14,37 +14,53 @@
 //! 3. `bypass::from_client` in `from_underlay` handles the connection's packets that XDP passed on, and all once XDP is
 //!    off.
 //!
-//! With `node.tc_load_balancing`, `bypass::balance` in `full_ingress` opens and forwards such connections itself.
+//! With `node.tc_load_balancing`, `bypass::balance` in `full_ingress` opens and forwards such connections itself. With
+//! `"all"` it also opens those to local backends (`Connection::LOCAL`), whose replies leave from the backend's port.
 
 pub(crate) mod admit;
+mod ip_fields;
+mod reply;
 
-use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
-    DropReason, fragment,
-    header::{Eth, ethertype, protocol},
+    DropReason, MacAddr,
+    header::protocol,
     map::{Connection, ConnectionKey, Fdb, NodeConfig, pod_mac},
-    mark,
+    mark, tcp,
 };
 
+use self::ip_fields::IpFields;
+pub(crate) use self::reply::{finish_reply, local_reply, reply};
 use crate::{
-    context::{Context, ContextCell, Hop},
+    context::{Context, ContextCell},
     features::{conntrack, gateway, too_big, transport},
     maps::{self, Network},
-    packet::{
-        ETH, Family, Skb,
-        fib::{self, Device},
-        inner::Flow,
-    },
+    packet::{Skb, inner::Flow},
     stage::{stage, stage_enum},
-    verdict::{Dropped, Verdict},
+    verdict::{Attempt, Dropped, Verdict},
 };
+
+stage_enum!(
+    /// What has become of a packet from the underlay.
+    pub(crate) enum Balanced {
+        /// It is unchanged, and for the host's stack.
+        Passed,
+        /// A redirect helper has accepted an ICMP error for it.
+        Answered,
+        /// It is ready for `to_remote`.
+        ForRemote,
+        /// It is ready for the endpoint in `Context::hop`.
+        ForLocal,
+    }
+);
 
 stage_enum!(
     /// Where a connection's backend is.
     pub(crate) enum Location {
         /// On the node in `Context::hop`.
         Remote,
-        /// On this node, or outside the network.
+        /// At the port in `Context::hop`, with `Connection::LOCAL`.
+        Local,
+        /// Anywhere else.
         Other,
     }
 );
@@ -65,14 +81,17 @@ stage_enum!(
 
 /// Handles a packet from the underlay that is not VXLAN.
 #[inline(always)]
-pub(crate) fn from_client<const FULL: bool>(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, Dropped> {
+pub(crate) fn from_client<const FULL: bool>(
+    pkt: &mut Skb,
+    cx: &mut ContextCell,
+) -> Result<Balanced, Dropped> {
     let balances = FULL && maps::config().is_ok_and(|config| config.flags & NodeConfig::BALANCES != 0);
     if !balances && maps::port_tracking(ConnectionKey::NO_PORT).has_bypass == 0
         || !pkt.is_for_host()
         || pkt.has_vlan_tag()
         || pkt.mark() == mark::ANCHOR
     {
-        return Ok(Verdict::Pass);
+        return Ok(Balanced::Passed);
     }
     let result = if balances { balance(pkt, cx) } else { receive(pkt, cx) };
     result.map_err(|reason| dropped(cx, reason))
@@ -90,9 +109,9 @@ pub(crate) fn dropped(cx: &mut ContextCell, reason: DropReason) -> Dropped {
 
 stage!(
     #[symbol(bypass_receive)]
-    fn receive(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, DropReason> {
+    fn receive(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Balanced, DropReason> {
         if !conntrack::bypass::parse(pkt, cx) || !conntrack::bypass::follow(cx)? {
-            return Ok(Verdict::Pass);
+            return Ok(Balanced::Passed);
         }
         forward(pkt, cx, false)
     }
@@ -101,17 +120,17 @@ stage!(
 stage!(
     /// Like `receive`, with load balancing in TC.
     #[symbol(bypass_balance)]
-    fn balance(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, DropReason> {
+    fn balance(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Balanced, DropReason> {
         if !conntrack::bypass::parse(pkt, cx) {
-            return Ok(Verdict::Pass);
+            return Ok(Balanced::Passed);
         }
         cx.get()?.tracking.has_external = true;
         if conntrack::bypass::follow(cx)? {
             if is_unpublished(cx)? {
-                return conntrack::bypass::forget(cx).map(|()| Verdict::Pass);
+                return conntrack::bypass::forget(cx).map(|()| Balanced::Passed);
             }
         } else if open(pkt, cx)? != Carrier::Tc {
-            return Ok(Verdict::Pass);
+            return Ok(Balanced::Passed);
         }
         // The sweep may have just cleared the flag, which the programs need once the setting is off.
         maps::track_port(ConnectionKey::NO_PORT, cx.get()?.tracking.connection());
@@ -137,15 +156,22 @@ stage!(
     #[symbol(bypass_open)]
     fn open(pkt: &Skb, cx: &mut ContextCell) -> Result<Carrier, DropReason> {
         let tracking = &cx.get()?.tracking;
+        // The host's other segments need no lookup.
+        if tracking.key().protocol == protocol::TCP && !tcp::is_syn(tracking.headers.flags) {
+            return Ok(Carrier::Host);
+        }
         let Some(published) = admit::published_port(tracking.key(), tracking.headers.is_v6()) else {
             return Ok(Carrier::Host);
         };
         let is_admitted = admit::is_plain(tracking) && admit::may_open(tracking, published);
-        if !is_admitted
-            || !conntrack::bypass::prepare(cx, published)?
-            || locate(cx) != Ok(Location::Remote)
-            || decide(pkt, cx, Location::Remote, true) != Ok(Carrier::Tc)
-        {
+        if !is_admitted || !conntrack::bypass::prepare(cx, published)? {
+            return Ok(Carrier::Host);
+        }
+        let backend = match claim_local(cx) {
+            Ok(Location::Local) => Location::Local,
+            _ => locate(cx).unwrap_or(Location::Other),
+        };
+        if decide(pkt, cx, backend, true) != Ok(Carrier::Tc) {
             return Ok(Carrier::Host);
         }
         let Context { tracking, hop, .. } = cx.get()?;
@@ -157,21 +183,61 @@ stage!(
 
 /// Forwards a packet of a connection, or leaves it to the host. `takes_udp`: netfilter gets no ordinary datagram.
 #[inline(always)]
-fn forward(pkt: &mut Skb, cx: &mut ContextCell, takes_udp: bool) -> Result<Verdict, DropReason> {
+fn forward(pkt: &mut Skb, cx: &mut ContextCell, takes_udp: bool) -> Result<Balanced, DropReason> {
     let backend = locate(cx).unwrap_or(Location::Other);
     match decide(pkt, cx, backend, takes_udp)? {
         Carrier::Tc => {
             conntrack::translate(pkt, cx)?;
-            send(pkt, cx)
+            let Context { flow, hop, .. } = cx.get()?;
+            gateway::forward(pkt, hop, flow.family)?;
+            Ok(if backend == Location::Local { Balanced::ForLocal } else { Balanced::ForRemote })
         }
-        Carrier::Netfilter => conntrack::bypass::add_alias(cx).map(|()| Verdict::Pass),
-        Carrier::Host => Ok(Verdict::Pass),
+        Carrier::Netfilter => add_alias(cx).map(|()| Balanced::Passed),
+        Carrier::Host => Ok(Balanced::Passed),
         Carrier::TooBig => {
             too_big::reply(pkt, cx)?;
-            pkt.redirect(pkt.ifindex())
+            pkt.redirect(pkt.ifindex()).map(|_| Balanced::Answered)
         }
     }
 }
+
+stage!(
+    /// See `conntrack::bypass::add_alias`.
+    #[symbol(bypass_add_alias)]
+    fn add_alias(cx: &mut ContextCell) -> Result<(), DropReason> {
+        let tracking = &cx.get()?.tracking;
+        let mut host_port = tracking.connection().host_port;
+        if tracking.connection().has(Connection::LOCAL) {
+            // Without its port, the flow starts again in netfilter.
+            let Some(published) = admit::published_port(tracking.key(), tracking.headers.is_v6()) else {
+                return conntrack::bypass::forget(cx);
+            };
+            host_port = published.host_port;
+        }
+        conntrack::bypass::add_alias(cx, host_port)
+    }
+);
+
+stage!(
+    /// Makes a new connection `Connection::LOCAL`, if the setting and its backend allow that.
+    #[symbol(bypass_claim_local)]
+    fn claim_local(cx: &mut ContextCell) -> Result<Location, DropReason> {
+        if maps::config()?.flags & NodeConfig::BALANCES_LOCAL == 0 {
+            return Ok(Location::Other);
+        }
+        let Context { tracking, hop, .. } = cx.get()?;
+        let entry = &mut tracking.packet.both().0.entry;
+        let Some((mac, fdb)) = maps::endpoint(Network::of(maps::port(entry.host_port)?), entry.dst) else {
+            return Ok(Location::Other);
+        };
+        if fdb.delivery() != Fdb::PEER || fdb.flags() & (Fdb::PUBLISHED | Fdb::HOST) != Fdb::PUBLISHED {
+            return Ok(Location::Other);
+        }
+        (entry.mac, entry.host_port, hop.fdb) = (MacAddr::from_word(mac), fdb.to(), fdb);
+        entry.flags |= Connection::LOCAL;
+        Ok(Location::Local)
+    }
+);
 
 stage!(
     /// Writes the hop to the backend of the packet's connection to `Context::hop`.
@@ -184,6 +250,12 @@ stage!(
         // The backend's node sends its replies to the source MAC address.
         (hop.vni, hop.src, hop.dst) = (network.vni, port.macs[0].word(), connection.mac.word());
         hop.fdb = maps::fdb_of_word(network, hop.dst)?;
+        if connection.has(Connection::LOCAL) {
+            let is_there = hop.fdb.delivery() == Fdb::PEER && hop.fdb.to() == connection.host_port;
+            hop.src = 0;
+            hop.skip_tracking();
+            return Ok(if is_there { Location::Local } else { Location::Other });
+        }
         if hop.fdb.delivery() == Fdb::GATEWAY {
             let Some(route) = maps::route(hop.vni, connection.dst) else { return Ok(Location::Other) };
             if route.vni != hop.vni {
@@ -195,32 +267,6 @@ stage!(
         Ok(if hop.fdb.delivery() == Fdb::UNDERLAY { Location::Remote } else { Location::Other })
     }
 );
-
-/// The fields of an IP header that forwarding needs.
-struct IpFields {
-    family: Family,
-    tos: u8,
-    ttl: u8,
-    may_fragment: bool,
-}
-
-impl IpFields {
-    #[inline(always)]
-    fn read(pkt: &Skb, is_v6: bool) -> Result<Self, DropReason> {
-        if is_v6 {
-            let ip = pkt.at::<Ipv6Hdr>(ETH)?;
-            let tos = ip.vcf[0] << 4 | ip.vcf[1] >> 4;
-            return Ok(Self { family: Family::V6, tos, ttl: ip.hop_limit, may_fragment: false });
-        }
-        let ip = pkt.at::<Ipv4Hdr>(ETH)?;
-        Ok(Self {
-            family: Family::V4,
-            tos: ip.tos,
-            ttl: ip.ttl,
-            may_fragment: fragment::is_allowed_v4(ip.frags),
-        })
-    }
-}
 
 stage!(
     /// Decides about a packet, and fills in `Context::flow`.
@@ -236,8 +282,13 @@ stage!(
         let (ip, is_error) = (IpFields::read(pkt, headers.is_v6())?, headers.is_error());
         let otherwise = if is_error { Carrier::Host } else { Carrier::Netfilter };
         let is_carried = (key.protocol == protocol::TCP || takes_udp) && !headers.is_first_fragment();
-        if !(is_error || is_carried) || backend != Location::Remote || ip.ttl <= 1 {
+        if !(is_error || is_carried) || backend == Location::Other || ip.ttl <= 1 {
             return Ok(otherwise);
+        }
+        if backend == Location::Local {
+            // `bpf_redirect_peer` has no MTU.
+            flow.family = ip.family;
+            return Ok(Carrier::Tc);
         }
         let protocol = if is_error { protocol::ICMP } else { key.protocol };
         *flow = Flow {
@@ -258,56 +309,25 @@ stage!(
     }
 );
 
+/// Sends a packet to `Context::hop`, as if it came from the host's port.
+#[inline(always)]
+pub(crate) fn to_remote<const FULL: bool>(
+    pkt: &mut Skb,
+    cx: &mut ContextCell,
+) -> Result<Verdict, DropReason> {
+    if FULL {
+        let port = cx.get()?.tracking.connection().host_port;
+        if transport::try_translate(pkt, cx, port)? == Attempt::Sent {
+            return Ok(Verdict::Redirected);
+        }
+    }
+    send(pkt, cx)
+}
+
 stage!(
-    /// Sends a translated packet to `Context::hop`.
     #[symbol(bypass_send)]
     fn send(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, DropReason> {
         let Context { flow, hop, .. } = cx.get()?;
-        gateway::forward(pkt, hop, flow.family)?;
         transport::send(pkt, None, None, hop.vni, hop.fdb, flow)
-    }
-);
-
-stage!(
-    /// Sends a translated reply to its external client.
-    #[symbol(bypass_reply)]
-    pub(crate) fn reply(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Verdict, DropReason> {
-        let Context { tracking, .. } = cx.get()?;
-        let ip = IpFields::read(pkt, tracking.headers.is_v6())?;
-        if ip.ttl <= 1 {
-            return Err(DropReason::TtlExceeded);
-        }
-        gateway::forward(pkt, &Hop::to(0, Fdb::NONE), ip.family)?;
-        let to = tracking.connection();
-        let route = fib::lookup(pkt, [to.src, to.dst], Device::Input(maps::config()?.underlay), 0);
-        // The anchor's mark and priority.
-        pkt.set_mark(0);
-        pkt.set_priority(0);
-        if pkt.at::<Eth>(0)?.ethertype == pkt.protocol() {
-            return pkt.redirect_routed(route.ifindex);
-        }
-        // Before Linux 6.3 the skb may still have the outer header's protocol, by which the helper would route it.
-        if !route.is_resolved() {
-            return Err(DropReason::NoRoute);
-        }
-        route.write_macs(pkt.at_mut(0)?);
-        pkt.redirect(route.ifindex)
-    }
-);
-
-stage!(
-    /// Prepares a GSO packet from the anchor for a NIC, if `reply` has redirected it. The host's stack would do that.
-    #[symbol(bypass_finish_reply)]
-    pub(crate) fn finish_reply(pkt: &mut Skb, cx: &mut ContextCell) -> Result<(), DropReason> {
-        let Context { tracking, .. } = cx.get()?;
-        // The entry may be that of an earlier packet, which only costs time.
-        if !tracking.connection().has(Connection::BYPASS) {
-            return Ok(());
-        }
-        pkt.reset_transport_header(if pkt.protocol() == ethertype::IPV6 {
-            Ipv6Hdr::LEN
-        } else {
-            Ipv4Hdr::LEN
-        })
     }
 );

@@ -10,16 +10,18 @@
 //!    addresses back, and goes to `deliver`.
 //! 3. `to_underlay` drops unmarked packets between two addresses of such a network (`direct_from_host`).
 //!
-//! `probe/src/direct.rs` decides about the paths, and `agent/direct.rs` renews their deadlines.
+//! `probe/src/direct.rs` decides about the paths, also by what `direct::sample` reports,
+//! and `agent/direct.rs` renews their deadlines.
 
 pub(crate) mod guard;
 pub(crate) mod probe;
 pub(crate) mod receive;
+mod sample;
 pub(crate) mod send;
 
 use overlay_common::{
     Ip16,
-    direct::PROBE_PORTS,
+    direct::{PROBE_PORTS, PROBE_TTL},
     fast_path::{FrameV4, FrameV6},
     header::{Eth, ethertype},
     map::{Fdb, NodeConfig, Route, RouteKey, pod_mac},
@@ -40,7 +42,7 @@ pub(crate) fn is_enabled() -> bool {
 struct Addresses {
     src: Ip16,
     dst: Ip16,
-    /// Whether it has the ports of a direct probe.
+    /// Whether it has the TTL or the ports of a direct probe.
     is_probe: bool,
 }
 
@@ -51,13 +53,15 @@ impl Addresses {
         match pkt.at::<Eth>(0).ok()?.ethertype {
             ethertype::IPV4 => {
                 let frame = pkt.at::<FrameV4>(0).ok()?;
-                let is_probe = has_probe_ports(frame.ports) && frame.protocol().is_some();
+                let is_probe =
+                    frame.ttl() == PROBE_TTL || has_probe_ports(frame.ports) && frame.protocol().is_some();
                 Some(Self { src: Ip16::v4(frame.from), dst: Ip16::v4(frame.to), is_probe })
             }
             ethertype::IPV6 => {
                 let frame = pkt.at::<FrameV6>(0).ok()?;
                 let (src, dst) = (Ip16::v6(frame.from), Ip16::v6(frame.to));
-                let is_probe = has_probe_ports(frame.ports) && frame.protocol().is_some();
+                let is_probe =
+                    frame.ttl() == PROBE_TTL || has_probe_ports(frame.ports) && frame.protocol().is_some();
                 // An IPv4-mapped address would be mistaken for that IPv4 address.
                 (!src.is_v4() && !dst.is_v4()).then_some(Self { src, dst, is_probe })
             }
@@ -69,11 +73,8 @@ impl Addresses {
     /// after this call needs no branches for the rest.
     #[inline(always)]
     fn of_common(frame: &FrameV4) -> Option<Self> {
-        (frame.protocol().is_some() && !has_probe_ports(frame.ports)).then(|| Self {
-            src: Ip16::v4(frame.from),
-            dst: Ip16::v4(frame.to),
-            is_probe: false,
-        })
+        (frame.protocol().is_some() && frame.ttl() != PROBE_TTL && !has_probe_ports(frame.ports))
+            .then(|| Self { src: Ip16::v4(frame.from), dst: Ip16::v4(frame.to), is_probe: false })
     }
 }
 

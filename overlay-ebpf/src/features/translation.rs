@@ -12,7 +12,8 @@
 //!    host connections. It restores the frame that VXLAN would have carried, and goes to `deliver`.
 //! 3. `guard` drops unmarked segments of a host connection (`segment_from_host`).
 //!
-//! `bpf/src/translation.rs` ends idle host connections, deletes old entries, and switches the programs.
+//! `bpf/src/translation.rs` polls host connections, compares their paths with VXLAN, deletes old entries, and
+//! switches the programs.
 
 mod close;
 pub(crate) mod guard;

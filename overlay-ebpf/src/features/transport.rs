@@ -15,6 +15,7 @@ use crate::{
         encap::{self, Tunnel},
         translation,
     },
+    maps,
     packet::{ETH, Skb, inner::Flow},
     verdict::{Attempt, Verdict},
 };
@@ -59,7 +60,8 @@ pub(crate) fn send(
         }
         Transport::Direct(_) | Transport::Vxlan => {
             if let (Some(port), Some(cx)) = (sender, cx)
-                && translation::send::try_send(pkt, cx, port, vni, fdb, flow)? == Attempt::Sent
+                && translation::send::try_send(pkt, cx, (pkt.ifindex(), port), vni, fdb, flow.protocol)?
+                    == Attempt::Sent
             {
                 return Ok(Verdict::Redirected);
             }
@@ -68,6 +70,19 @@ pub(crate) fn send(
         Transport::Wireguard => Tunnel::to(fdb.to())?.encrypted(vni)?,
     };
     encap::send(pkt, &tunnel, vni, flow)
+}
+
+/// Tries to translate the frame for `Context::hop`, which has not passed its sender's port.
+#[inline(always)]
+pub(crate) fn try_translate(pkt: &mut Skb, cx: &mut ContextCell, port: u32) -> Result<Attempt, DropReason> {
+    let context = cx.get()?;
+    let (vni, fdb, protocol) = (context.hop.vni, context.hop.fdb, context.flow.protocol);
+    match choose(None, vni, fdb) {
+        Transport::Direct(_) | Transport::Vxlan => {
+            translation::send::try_send(pkt, cx, (port, maps::port(port)?), vni, fdb, protocol)
+        }
+        Transport::Wireguard => Ok(Attempt::Declined),
+    }
 }
 
 /// The inner path MTU to a remote FDB entry: that of its tunnel, to which any frame may fall back. Fails if its frames

@@ -44,7 +44,7 @@ use overlay_common::{
 use self::decide::Decision;
 use crate::{
     context::ContextCell,
-    features::{deliver, dns, encap, multicast, neigh::local::Next, policy, translation, transport},
+    features::{bypass, deliver, dns, encap, multicast, neigh::local::Next, policy, translation, transport},
     maps,
     packet::{Family, Skb, inner::Flow},
     verdict::{Dropped, Verdict},
@@ -91,7 +91,7 @@ fn check_policy(pkt: &Skb, cx: &mut ContextCell, port: &Port, decision: Decision
         Decision::Forward(_, fdb) if fdb.delivery() == Fdb::PEER && fdb.to() == pkt.ifindex() => Ok(()),
         // A multicast copy was already checked, or comes from the agent.
         _ if mark::parse_copy(pkt.mark()).is_some() => Ok(()),
-        Decision::Forward(..) | Decision::Replicate | Decision::FloodRequest => {
+        Decision::Forward(..) | Decision::Bypass | Decision::Replicate | Decision::FloodRequest => {
             policy::check(pkt, cx, pkt.ifindex(), false)
         }
     }
@@ -138,6 +138,7 @@ fn act<const FULL: bool>(
             Ok(verdict)
         }
         Decision::Reply => deliver::reply(pkt),
+        Decision::Bypass => bypass::local_reply(pkt, cx, port.flags & Port::POLICY != 0),
         Decision::Query => dns::send_query(pkt, cx),
         Decision::Replicate | Decision::FloodRequest => multicast::request_result(
             multicast::from_container(pkt, cx, port),

@@ -39,7 +39,8 @@ use self::{
 use crate::{
     context::{ContextCell, Hop},
     features::{
-        bypass, deliver,
+        bypass::{self, Balanced},
+        deliver,
         direct::{self, receive::Arrival},
         multicast, probe,
         translation::{self, receive::Arrival as Segment},
@@ -55,7 +56,12 @@ pub(super) fn run<const FULL: bool>(pkt: &mut Skb, cx: &mut ContextCell) -> Resu
         return deliver_from_xdp(pkt, cx, fdb).map_err(|reason| Dropped { vni, reason });
     }
     match receive::<false, FULL>(pkt, cx)? {
-        Verdict::Pass => bypass::from_client::<FULL>(pkt, cx),
+        Verdict::Pass => match bypass::from_client::<FULL>(pkt, cx)? {
+            Balanced::Passed => Ok(Verdict::Pass),
+            Balanced::Answered => Ok(Verdict::Redirected),
+            Balanced::ForRemote => bypass::to_remote::<FULL>(pkt, cx).map_err(|reason| dropped(cx, reason)),
+            Balanced::ForLocal => deliver_to_hop(pkt, cx, true),
+        },
         verdict @ (Verdict::Redirected | Verdict::Copied) => Ok(verdict),
     }
 }

@@ -42,6 +42,12 @@ static CT_SHARES: Array<i64> = Array::with_max_entries(PORT_SLOTS, 0);
 /// `-EEXIST`.
 const EEXIST: i32 = -17;
 
+/// The LRU map of an entry.
+#[inline(always)]
+fn lru(entry: &Connection) -> &'static LruHashMap<ConnectionKey, Connection> {
+    if entry.has(Connection::EXTERNAL) { &CT_LRU_EXTERNAL } else { &CT_LRU }
+}
+
 /// A key, and a copy of its entry.
 #[repr(C)]
 pub(crate) struct Slot {
@@ -63,6 +69,16 @@ impl Stored {
         let entry = unsafe { &mut *self.0 };
         if entry.id == id && entry.progress.awaiting != awaiting {
             entry.progress.awaiting = awaiting;
+        }
+    }
+
+    /// Writes `Connection::sequence` from a copy of the entry, unless its memory has been reused.
+    #[inline(always)]
+    pub(crate) fn set_sequence(self, from: &Connection) {
+        // SAFETY: as in `update`.
+        let entry = unsafe { &mut *self.0 };
+        if entry.id == from.id {
+            copy(&mut entry.sequence, &from.sequence);
         }
     }
 
@@ -119,11 +135,23 @@ impl Slot {
     /// Looks up the key and copies its entry. `has_external`: the port has had flows of external clients.
     #[inline(always)]
     pub(crate) fn load(&mut self, has_external: bool) -> Option<Stored> {
+        self.load_or(|key| {
+            let local = if key.ifindex == ConnectionKey::NO_PORT { None } else { CT_LRU.get_ptr_mut(key) };
+            local.or_else(|| if has_external { CT_LRU_EXTERNAL.get_ptr_mut(key) } else { None })
+        })
+    }
+
+    /// Like `load`, for the twin of an entry, which is in the same LRU map.
+    #[inline(always)]
+    pub(crate) fn load_beside(&mut self, twin: &Connection) -> Option<Stored> {
+        self.load_or(|key| lru(twin).get_ptr_mut(key))
+    }
+
+    #[inline(always)]
+    fn load_or(&mut self, in_lru: impl FnOnce(&ConnectionKey) -> Option<*mut Connection>) -> Option<Stored> {
         let assured = CONNECTIONS.get_ptr_mut(&self.key);
         self.is_assured = assured.is_some();
-        let entry = assured
-            .or_else(|| CT_LRU.get_ptr_mut(&self.key))
-            .or_else(|| if has_external { CT_LRU_EXTERNAL.get_ptr_mut(&self.key) } else { None })?;
+        let entry = assured.or_else(|| in_lru(&self.key))?;
         // SAFETY: as in `network::port`.
         copy(&mut self.entry, unsafe { &*entry });
         Some(Stored(entry))
@@ -133,6 +161,19 @@ impl Slot {
     #[inline(always)]
     pub(crate) fn store(&self) -> bool {
         self.insert_lru(0).is_ok()
+    }
+
+    /// Like `store`, for an entry that has been there. It is cheaper to update the copy that it has left.
+    #[inline(always)]
+    pub(crate) fn store_again(&self) {
+        // SAFETY: as in `Stored::update`.
+        match lru(&self.entry).get_ptr_mut(&self.key).map(|left| unsafe { &mut *left }) {
+            Some(left) if left.id == self.entry.id && left.flags == self.entry.flags => {
+                copy(&mut left.progress, &self.entry.progress);
+                copy(&mut left.sequence, &self.entry.sequence);
+            }
+            _ => _ = self.store(),
+        }
     }
 
     /// Stores the entry in its LRU map, if the key is free there.
@@ -184,9 +225,8 @@ impl Slot {
     /// deletes from `CONNECTIONS`, so a check after `assure` leaves no gap.
     #[inline(always)]
     pub(crate) fn was_reset(&self) -> bool {
-        let lru = if self.entry.has(Connection::EXTERNAL) { &CT_LRU_EXTERNAL } else { &CT_LRU };
         // SAFETY: as in `network::port`.
-        unsafe { lru.get(&self.key) }.is_some_and(|entry| entry.progress.is_just_reset())
+        unsafe { lru(&self.entry).get(&self.key) }.is_some_and(|entry| entry.progress.is_just_reset())
     }
 
     /// Moves an entry without a twin to its LRU map.
@@ -253,13 +293,15 @@ fn reached_limit(config: &ConntrackConfig, ifindex: u32, flags: u16, half: bool)
     if let Some(limit) = config.reached_limit(usage, is_external.into(), half) {
         return Some(limit);
     }
-    let used = config.used(usage, 0) + config.used(usage, 1);
+    let mut used = config.used(usage, 0) + config.used(usage, 1);
     let held = if flags & Connection::POLICY != 0 {
         // A verdict leaves the last room to connections that need it.
         used.cast_signed()
     } else if is_external {
         config.used(usage, 1).cast_signed()
     } else {
+        // A port leaves room to its neighbours in the half too.
+        used += u64::from(half) * u64::from(config.max / 2);
         *CT_SHARES.get(PortTracking::slot(ifindex))?
     };
     (held >= config.share(used).cast_signed()).then_some(0)

@@ -8,7 +8,7 @@ use aya_ebpf::{
 };
 use overlay_common::{
     conntrack::Seconds,
-    map::{EVENT_FRAME_BYTES, EVENT_RATE_SLOTS, EVENT_RING_BYTES, EventHeader, EventRate},
+    map::{EVENT_FRAME_BYTES, EVENT_RATE_SLOTS, EVENT_RING_BYTES, Event, EventHeader, EventRate},
 };
 
 #[map]
@@ -18,6 +18,9 @@ static EVENTS_LOST: PerCpuArray<u64> = PerCpuArray::with_max_entries(1, 0);
 /// Not pinned: nothing in it matters after a second.
 #[map]
 static EVENT_RATES: PerCpuArray<EventRate> = PerCpuArray::with_max_entries(EVENT_RATE_SLOTS, 0);
+/// Where a sample is built, since the fast path has no context. Not pinned.
+#[map]
+static SAMPLE: PerCpuArray<EventRecord> = PerCpuArray::with_max_entries(1, 0);
 
 /// An event as it is queued.
 #[repr(C)]
@@ -48,6 +51,18 @@ pub(crate) fn submit_event(record: &mut EventRecord, complete: impl FnOnce(&mut 
     let (map, size) = ((&raw const EVENTS).cast_mut().cast(), (size_of::<EventHeader>() + len) as u64);
     // SAFETY: the map is a ring buffer, and the record is at least `size` bytes long.
     unsafe { bpf_ringbuf_output(map, core::ptr::from_mut(record).cast(), size, 0) == 0 }
+}
+
+/// Queues an `Event::DIRECT`, unless the ring buffer is nearly full. `copy` returns the length of the frame that it has written.
+#[inline(always)]
+pub(crate) fn submit_sample(vni: u32, copy: impl FnOnce(&mut [u8; EVENT_FRAME_BYTES]) -> Option<usize>) {
+    let Some(record) = SAMPLE.get_ptr_mut(0) else { return };
+    // SAFETY: as in `admit_event`.
+    let record = unsafe { &mut *record };
+    if EVENTS.query(BPF_RB_AVAIL_DATA.into()) < u64::from(EVENT_RING_BYTES / 8 * 7) {
+        (record.header.event, record.header.vni) = (Event(Event::DIRECT), vni);
+        submit_event(record, |record| record.len = copy(&mut record.frame).unwrap_or_default());
+    }
 }
 
 #[inline(always)]

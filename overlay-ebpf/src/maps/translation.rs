@@ -4,14 +4,16 @@
 //! agent deletes a host connection, long after it has closed, so no program finds another in its memory.
 
 use aya_ebpf::{
-    helpers::bpf_ktime_get_coarse_ns,
+    helpers::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns},
     macros::map,
     maps::{Array, HashMap},
 };
 use overlay_common::{
     Ip16,
     map::MAX_VTEPS,
-    translation::{BulkFlow, FlowKey, HostKey, MAX_TRANSLATIONS, Millis, Path, SourcePorts, Translation},
+    translation::{
+        BulkFlow, FlowKey, HostKey, MAX_TRANSLATIONS, Micros, Millis, Path, SourcePorts, Translation,
+    },
 };
 
 use super::flags::{NO_PREALLOC, NOEXIST};
@@ -86,4 +88,11 @@ pub(crate) fn source_ports() -> Option<&'static SourcePorts> {
 pub(crate) fn millis() -> Millis {
     // SAFETY: the helper takes no arguments and returns a number.
     Millis::at(unsafe { bpf_ktime_get_coarse_ns() })
+}
+
+/// The exact time, which is dearer.
+#[inline(always)]
+pub(crate) fn micros() -> Micros {
+    // SAFETY: as in `millis`.
+    Micros::at(unsafe { bpf_ktime_get_ns() })
 }

@@ -1,7 +1,7 @@
 //! Lookups in the host's routing and neighbour tables, which are current even while the agent is down.
 
 use aya_ebpf::helpers::generated::bpf_fib_lookup;
-use overlay_common::{Ip16, MacAddr, header::Eth};
+use overlay_common::{Ip16, MacAddr, header::Eth, vxlan::Via};
 
 use crate::{helpers, stage::Handle};
 
@@ -28,6 +28,8 @@ pub(crate) struct Route {
     result: i64,
     /// The output device; without a route, the device of the lookup.
     pub(crate) ifindex: u32,
+    /// The next hop, if the route exists.
+    pub(crate) via: Via,
     /// Whether the destination is on the link.
     pub(crate) is_direct: bool,
     /// The MAC addresses of the device and the next hop, as `MacAddr::word`.
@@ -81,6 +83,7 @@ pub(crate) fn lookup(packet: &impl Handle, [src, dst]: [Ip16; 2], device: Device
     Route {
         result,
         ifindex: words[1] as u32,
+        via: Via::from_words(words[0] as u8, [words[4], words[5]], words[1] as u32),
         is_direct: words[4] == d0 && words[5] == d1,
         src: words[6] >> 32 | (last & 0xffff) << 32,
         dst: last >> 16,

@@ -56,6 +56,7 @@ impl DirectRouting {
         self.renewals_until_update = self.renewals_until_update.saturating_sub(1);
         if self.revision != Some(state.revision()) && self.renewals_until_update == 0 {
             probes.set_direct_paths(state.direct_paths());
+            probes.set_direct_sources(state.direct_sources());
             (self.revision, self.renewals_until_update) = (Some(state.revision()), RENEWALS_PER_UPDATE);
         }
         let deadlines = probes.direct_deadlines();

@@ -126,7 +126,7 @@ impl Flows {
 
     pub(super) fn add(
         &mut self,
-        events: &[PacketEvent],
+        events: &[&PacketEvent],
         state: &State,
         installed: &Tables,
         table: Option<&ConnectionTable>,

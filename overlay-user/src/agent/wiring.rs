@@ -122,6 +122,7 @@ impl Agent {
         let mut state = State::new(config.node.name.clone(), config.vxlan.port)
             .with_setup(Setup::of(config.cluster.engine.name(), env::var_os(PLUGIN_ROOT_VARIABLE).is_some()))
             .with_tc_balancing(config.node.tc_load_balancing)
+            .with_local_balancing(config.node.balances_local)
             .with_public_address(config.node.public_address.and_then(PublicAddress::address))
             .with_routed_clients(config.firewall.routed_clients);
         state.id = overlay_probe::node_id(&paths.pin_dir);

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result};
 use crate::aligned;
 
 /// The programs with a verifier budget: all that are attached to a device. The tiers `bench` and `vm` both measure these.
-pub const PROGRAMS: [&str; 11] = [
+pub const PROGRAMS: [&str; 15] = [
     "from_anchor",
     "from_container",
     "from_dns",
@@ -22,6 +22,10 @@ pub const PROGRAMS: [&str; 11] = [
     "from_netkit",
     "from_underlay",
     "from_wireguard",
+    "full_container",
+    "full_egress",
+    "full_ingress",
+    "full_netkit",
     "to_l3",
     "to_underlay",
     "unguarded",

@@ -1,9 +1,14 @@
-//! A node of 0.2.0 in a network that translates.
+//! A node of an earlier release in a network that translates.
 
 use std::time::Duration;
 
-use overlay_lab::{Release, direct, run, translation::wait_switched, wait_for};
+use overlay_lab::{
+    Release, direct, run,
+    translation::{TRANSLATED, wait_switched},
+    wait_for,
+};
 use overlay_tests::{
+    LabBuilder,
     fleet::{BLUE, Fleet, v4},
     support::{container, forwarded, wait_healthy},
     transfer::{Pair, listen},
@@ -38,4 +43,24 @@ fn an_earlier_release_gets_vxlan() {
     to_old.transfer(1, [16 << 20; 2]).expect("intact");
     direct::wait_mode(&hosts[0], "h3", "vxlan", "the node does not accept translation").expect("a reason");
     wait_healthy(&fleet.lab, TIMEOUT);
+}
+
+#[test]
+fn flows_to_and_from_the_latest_release_are_translated() {
+    let name = "translation::flows_to_and_from_the_latest_release_are_translated";
+    let Some(previous) = Release::R3212c772.binary(name) else { return };
+    let builder = LabBuilder::pair("ctrans3").network_options(BLUE, TRANSLATED).reuse_programs(false);
+    let lab = builder.with(|lab| lab.hosts[1].overlay = previous).start();
+    wait_switched(&lab.hosts, 1).expect("loaded");
+    let listener = listen(&container(&lab, "b").netns, PORT);
+    let received = || [0, 1].map(|host| forwarded(&lab.hosts[host], "from_translated"));
+    for lengths in [[4 << 20, 0], [0, 4 << 20], [4 << 20; 2]] {
+        let to = (container(&lab, "b").ips[0], PORT).into();
+        let (pair, before) = (Pair::open(&container(&lab, "a").netns, to, &listener), received());
+        wait_for("both directions are translated", TIMEOUT, || {
+            pair.transfer(1, lengths).expect("intact");
+            received().iter().zip(before).all(|(after, before)| *after > before + 200)
+        });
+    }
+    wait_healthy(&lab, TIMEOUT);
 }

@@ -65,7 +65,7 @@ fn containers_get_the_same_frames_without_outer_headers() {
             ("a", udp6(to_b, v6(1), link_local, 6009), "b", false),
             ("reda", udp4(to_b, v4(1), v4(2), 6010), "redb", false),
         ];
-        let filter = "udp.srcport == 5555 && !icmp && !icmpv6";
+        let filter = "udp.srcport == 5555 && !icmp && !icmpv6 && !(ip.ttl == 222 || ipv6.hlim == 222)";
         let mut wire = Capture::start(&lab.underlay.netns, "h1", "").expect("a capture");
         let mut captures = ["a", "b", "c", "redb"].map(|name| {
             (name, Capture::inbound(&container(&lab, name).netns, "eth0", "udp").expect("a capture"))

@@ -2,11 +2,12 @@
 
 mod faults;
 mod router;
+mod shapes;
 
 use std::{
     net::{IpAddr, SocketAddr},
     process::{Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use overlay_lab::{
@@ -29,14 +30,19 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two hosts behind the router, whose network blue has `a` (1), `b` (2) and its VIP (100). Red does not translate.
 fn lab(name: &str, vteps: fn(u8) -> Vec<IpAddr>, settings: &str) -> Lab {
-    let lab = LabBuilder::pair(name)
+    let builder = LabBuilder::pair(name)
         .vteps(vteps)
         .container(0, RED, "reda", &addresses(1))
         .container(1, RED, "redb", &addresses(2))
-        .service(Service { vips: vec![v4(100).into()], ..service("www", 100, &["b"]) })
+        .service(Service { vips: vec![v4(100).into()], ..service("www", 100, &["b"]) });
+    start(builder, settings)
+}
+
+fn start<'a>(builder: LabBuilder<'a>, settings: &'a str) -> Lab {
+    let lab = builder
         .network_options(BLUE, FASTEST)
         .with(router::insert)
-        .with(|lab| {
+        .with(move |lab| {
             for host in &lab.hosts {
                 host.append_config(&format!("[translation]\ntime_wait = 1\n{settings}\n")).expect("written");
             }
@@ -151,11 +157,20 @@ fn a_closed_port_or_a_middlebox_means_vxlan_with_a_reason() {
 
 #[test]
 fn a_shaper_that_only_delays_tcp_means_vxlan() {
-    let lab = lab("transslow", over_v4, "");
-    router::shape_tcp(&lab.underlay.netns, &lab.hosts[1].name);
-    let pair = connect(&lab, ("a", "b"), v4(2).into());
-    let reason = || node(&lab)["routing_reason"].as_str().map(str::to_owned).unwrap_or_default();
-    pair.stream_while(|| wait_for("the path is left", TIMEOUT, || reason().contains("is slower than VXLAN")));
+    // The default may be BBR, which keeps the shaper's queue short. Reno fills it.
+    for algorithm in [None, Some("reno")] {
+        let lab = lab("transslow", over_v4, "");
+        if let Some(name) = algorithm {
+            container(&lab, "a").netns.sysctl("net/ipv4/tcp_congestion_control", name).expect("set");
+        }
+        router::shape_tcp(&lab.underlay.netns, &lab.hosts[1].name);
+        let (pair, start) = (connect(&lab, ("a", "b"), v4(2).into()), Instant::now());
+        let reason = || node(&lab)["routing_reason"].as_str().map(str::to_owned).unwrap_or_default();
+        pair.stream_while(|| {
+            wait_for("the path is left", TIMEOUT, || reason().contains("is slower than VXLAN"))
+        });
+        figure("translation", "time behind a shaper", format!("{:?}", start.elapsed()));
+    }
 }
 
 #[test]

@@ -92,6 +92,27 @@ fn a_syn_flood_over_all_ports_evicts_no_connection() {
 }
 
 #[test]
+fn lookups_evict_no_subscription() {
+    let kernel = kernel(&[REMOTE]);
+    let has_reply = |ports| delivered(&kernel, &udp(&REMOTE, &OWN, ports)) == udp(&SERVICE, &OWN, ports);
+    for port in [5683, 53] {
+        sent(&kernel, &udp(&OWN, &SERVICE, (1000, port)));
+        assert!(has_reply((port, 1000)));
+    }
+    for port in 2000..62_000 {
+        kernel.verdict(
+            Hook::FromContainer,
+            &udp(&OWN, &SERVICE, (port, 53)),
+            &mut Meta::default(),
+            &mut [0; 256],
+        );
+    }
+    assert!(has_reply((5683, 1000)));
+    assert!(kernel.services.lru.keys().count() < 10_000, "the control: lookups were evicted");
+    assert_eq!(kernel.services.established(), [1, 0], "an answered lookup takes no room");
+}
+
+#[test]
 fn an_incomplete_table_drops_only_the_segments_of_unknown_connections() {
     let mut kernel = kernel(&[REMOTE]);
     let reset = tcp(&OWN, &REMOTE, (2, 80), "R");

@@ -94,7 +94,7 @@ fn host_port_accepts_only_packets_marked_as_published() {
         assert_eq!(services::delivered(&kernel, &reply), back);
     }
     // External connections use no entries in the containers' flow tables.
-    assert_eq!((kernel.services.assured.keys().count(), kernel.services.lru.keys().count()), (0, 0));
+    assert_eq!((kernel.services.established(), kernel.services.lru.keys().count()), ([0, 1], 0));
     assert_eq!(kernel.services.lru_external.keys().count(), 4);
     // The mark is ignored on a container's port.
     let kernel = self::kernel(&[REMOTE], false);

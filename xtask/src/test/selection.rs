@@ -79,6 +79,8 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Cluster, "faults::remedies::"),
     (Tier::Cluster, "faults::underlay::"),
     (Tier::Cluster, "faults::kernel::explain_follows_an_external_client"),
+    // A starved CPU stalls packets, so the path is not clean.
+    (Tier::Netns, "translation::shapes::no_generated"),
     // These need the NICs of the tier `vm`.
     (Tier::Netns, "nics::"),
     // Slow variations of `restart::` over IPv4, and of `upgrade::an_upgrade_killed_at_any_step`.

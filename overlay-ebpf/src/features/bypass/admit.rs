@@ -4,7 +4,7 @@ use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
     DropReason, Ip16,
     header::{Ports, protocol},
-    map::{ConnectionKey, Published, PublishedKey},
+    map::{Connection, ConnectionKey, Published, PublishedKey},
     tcp,
 };
 
@@ -65,7 +65,7 @@ pub(crate) fn is_republished(tracking: &Tracking, published: &Published) -> bool
     let entry = tracking.connection();
     let is_same = entry.vip == published.vip
         && entry.vip_port == published.vip_port
-        && entry.host_port == published.host_port;
+        && (entry.host_port == published.host_port || entry.has(Connection::LOCAL));
     tracking.key().protocol == protocol::UDP && !is_same
 }
 

@@ -39,6 +39,13 @@ pub(crate) fn parse(pkt: &Skb, cx: &mut ContextCell) -> bool {
         && cx.get().is_ok_and(|context| !context.tracking.headers.is_later_fragment())
 }
 
+/// Finds the connection of a local backend's reply again, after the policy has used `Tracking`.
+#[inline(always)]
+pub(crate) fn find_reply(pkt: &Skb, cx: &mut ContextCell) -> Result<bool, DropReason> {
+    Ok(parse::packet(pkt, cx, pkt.ifindex(), ConnectionKey::OUTBOUND)? == Parsed::Flow
+        && follow::follow(cx, Recheck::Pending)? == Found::Tracked)
+}
+
 /// Finds the packet's connection and updates its state. One that has ended or lost its backend is deleted, so that it
 /// cannot capture the packets of a successor that netfilter opens.
 #[inline(always)]
@@ -60,7 +67,7 @@ stage!(
     pub(crate) fn forget(cx: &mut ContextCell) -> Result<(), DropReason> {
         let Context { tracking, .. } = cx.get()?;
         if tracking.has_entry {
-            tracking.packet.delete(true);
+            tracking.packet.delete();
             tracking.has_entry = false;
         }
         Ok(())
@@ -74,7 +81,8 @@ pub(crate) fn prepare(cx: &mut ContextCell, published: &Published) -> Result<boo
     let entry = &mut cx.get()?.tracking.packet.both().0.entry;
     copy(&mut entry.vip, &published.vip);
     (entry.host_port, entry.vip_port) = (published.host_port, published.vip_port);
-    if find_vip_key(cx)? == Holder::Netfilter || service::select_published(cx, false) != Ok(Selected::Backend)
+    if find_vip_key(cx, published.host_port)? == Holder::Netfilter
+        || service::select_published(cx, false) != Ok(Selected::Backend)
     {
         return Ok(false);
     }
@@ -98,8 +106,8 @@ pub(crate) fn open(cx: &mut ContextCell) -> Result<bool, DropReason> {
 
 /// Lets netfilter carry this packet of a connection: when it reaches the host's port, it is translated like the others.
 #[inline(always)]
-pub(crate) fn add_alias(cx: &mut ContextCell) -> Result<(), DropReason> {
-    match find_vip_key(cx)? {
+pub(crate) fn add_alias(cx: &mut ContextCell, host_port: u32) -> Result<(), DropReason> {
+    match find_vip_key(cx, host_port)? {
         Holder::Nobody => store_alias(cx),
         // The client uses the same source port for another published port, and netfilter changes it.
         Holder::Netfilter => Ok(()),
@@ -109,12 +117,14 @@ pub(crate) fn add_alias(cx: &mut ContextCell) -> Result<(), DropReason> {
 stage!(
     /// Looks up the VIP key.
     #[symbol(bypass_find_vip_key)]
-    fn find_vip_key(cx: &mut ContextCell) -> Result<Holder, DropReason> {
+    fn find_vip_key(cx: &mut ContextCell, host_port: u32) -> Result<Holder, DropReason> {
         let Context { tracking, .. } = cx.get()?;
         let timeouts = &maps::conntrack_config()?.timeouts;
         tracking.set_vip_key();
         let held = tracking.holder.both().0;
-        let is_held = held.load(true).is_some()
+        (held.key.ifindex, held.is_assured) = (host_port, false);
+        let is_held = maps::port_tracking(host_port).has_external != 0
+            && held.load(true).is_some()
             && !held.entry.has(Connection::ALIAS)
             && !held.entry.is_expired(held.key.protocol, timeouts, tracking.now);
         Ok(if is_held { Holder::Netfilter } else { Holder::Nobody })
@@ -128,12 +138,13 @@ stage!(
         let alias = tracking.holder.both().0;
         if alias.is_assured {
             // An expired connection would shadow the alias.
-            tracking.holder.delete(true);
+            tracking.holder.delete();
         }
         let alias = tracking.holder.both().0;
         copy(&mut alias.entry, &tracking.packet.this().entry);
-        alias.entry.flags = Connection::SERVICE | Connection::EXTERNAL | Connection::ALIAS;
+        alias.entry.flags ^= Connection::BYPASS | Connection::ALIAS;
         alias.entry.progress = Progress::new(tracking.now);
+        maps::track_port(alias.key.ifindex, &alias.entry);
         alias.store();
         Ok(())
     }

@@ -112,7 +112,7 @@ stage!(
             Move::Promote => packet.promote()?,
             Move::Demote => packet.demote(),
             Move::Reverse => {
-                if packet.load_twin(true).is_some() && packet.both().1.entry.progress.is_closed() {
+                if packet.load_twin().is_some() && packet.both().1.entry.progress.is_closed() {
                     packet.both().1.delete();
                     packet.this().delete();
                 }
@@ -142,7 +142,7 @@ impl Tracking {
     ) -> Result<Lookup, DropReason> {
         let found = self.packet.both().0.load(self.has_external);
         self.has_entry = found.is_some();
-        let Some(mut stored) = found else { return Ok(Lookup::Unknown) };
+        let Some(own) = found else { return Ok(Lookup::Unknown) };
         let (this, flags) = (self.packet.this(), self.headers.flags);
         let (is_reply, protocol) = (self.packet.is_reply(), this.key.protocol);
         if this.entry.has(Connection::RESERVATION) {
@@ -154,19 +154,21 @@ impl Tracking {
         if this.entry.has(Connection::ALIAS) {
             // Netfilter may hold the packet until its other fragments arrive.
             let is_fresh = this.entry.progress.idle(self.now) <= FRAGMENT_TIMEOUT && !tcp::is_syn(flags);
-            return Ok(if is_fresh && self.packet.load_twin(true).is_some() {
+            return Ok(if is_fresh && self.packet.load_twin().is_some() {
                 Lookup::Tracked
             } else {
                 Lookup::Unknown
             });
         }
+        let mut stored = own;
         // An assured connection that stays open needs no look at its reply entry.
         if is_reply
             || !this.is_assured
             || flags & (tcp::FIN | tcp::RST) != 0
             || this.entry.progress.is_closing()
+            || protocol == protocol::TCP && !this.entry.sequence.is_near(&self.headers.numbers)
         {
-            let Some(twin) = self.packet.load_twin(self.has_external) else { return Ok(Lookup::Unknown) };
+            let Some(twin) = self.packet.load_twin() else { return Ok(Lookup::Unknown) };
             if is_reply {
                 stored = twin;
             }
@@ -193,7 +195,29 @@ impl Tracking {
         if is_due && !is_reply && !is_rechecked && original.has(Connection::SERVICE) {
             return Ok(Lookup::Stale);
         }
+        let is_established = original.progress.state == Progress::ESTABLISHED;
+        if protocol == protocol::TCP
+            && !self.follow_sequence(own, is_established)
+            && flags & (tcp::FIN | tcp::RST) != 0
+        {
+            return Ok(Lookup::Tracked);
+        }
         self.advance(stored, Segment { protocol, flags, is_reply }, is_rechecked)
+    }
+
+    /// Records a segment's numbers in its `own` entry, and returns whether its receiver may accept it.
+    #[inline(always)]
+    fn follow_sequence(&mut self, own: Stored, is_established: bool) -> bool {
+        let ((this, twin), headers) = (self.packet.both(), &self.headers);
+        let sequence = &mut this.entry.sequence;
+        let fits = if is_established {
+            sequence.advance(&twin.entry.sequence, &headers.numbers, headers.flags)
+        } else {
+            sequence.adopt(&headers.numbers);
+            true
+        };
+        own.set_sequence(&this.entry);
+        fits
     }
 
     /// Updates the state of the connection whose original entry is `stored`.
@@ -207,7 +231,6 @@ impl Tracking {
         let original = self.packet.ordered().0;
         let entry = &mut original.entry;
         let (before, is_tcp) = (entry.progress, segment.protocol == protocol::TCP);
-        let is_picked_up = entry.has(Connection::PICKED_UP);
         // A reply to a SYN that neither accepts nor refuses it comes from a socket that has this tuple already: an
         // untracked connection of the same client, or one in TIME-WAIT.
         if is_tcp
@@ -219,7 +242,7 @@ impl Tracking {
             return Ok(Lookup::Clash);
         }
         entry.progress.infer_reply(segment, self.generation);
-        entry.progress.advance(segment, is_picked_up, self.now);
+        entry.progress.advance(segment, entry.needs_only_reply(&original.key), self.now);
         if is_rechecked {
             entry.generation = self.generation;
         }

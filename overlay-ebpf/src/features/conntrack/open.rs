@@ -102,7 +102,7 @@ stage!(
             return Err(DropReason::TableIncomplete);
         }
         if tracking.has_entry {
-            tracking.packet.delete(tracking.has_external);
+            tracking.packet.delete();
         }
         if is_mid_stream {
             flags |= Connection::PICKED_UP;
@@ -171,7 +171,7 @@ stage!(
         if !tracking.holder_yields(maps::conntrack_config()?, attempt) {
             return Ok(Tuple::Taken);
         }
-        tracking.holder.delete(tracking.has_external);
+        tracking.holder.delete();
         Ok(Tuple::Free)
     }
 );
@@ -203,6 +203,7 @@ stage!(
         if segment.protocol == protocol::TCP {
             maps::check_room(this.key.ifindex, this.entry.flags, false)?;
         }
+        this.entry.sequence.adopt(&tracking.headers.numbers);
         twin.entry.set_reply(&this.key, &this.entry, &tracking.headers.peer_mac);
         maps::track_port(twin.key.ifindex, &this.entry);
         // The original comes first: another CPU would take a reply entry without one for a leftover.
@@ -243,7 +244,7 @@ impl Tracking {
             let is_own = attempt == 0 && !new.has(Connection::SERVICE);
             return is_own || held.entry.is_expired(protocol, &config.timeouts, self.now);
         }
-        if self.holder.load_twin(self.has_external).is_none() {
+        if self.holder.load_twin().is_none() {
             return true;
         }
         let held = &self.holder.ordered().0.entry;

@@ -8,7 +8,9 @@ use overlay_common::{
     header::{Eth, FragmentHdr, Header, Ports, ethertype, protocol},
     icmp,
     map::{ConnectionKey, Fdb},
-    mark, tcp,
+    mark,
+    sequence::Numbers,
+    tcp,
 };
 
 use crate::{
@@ -165,7 +167,12 @@ fn read(pkt: &Skb, key: &mut ConnectionKey, headers: &mut Headers) -> Result<boo
             let ports = pkt.read::<Ports>(transport).ok_or(DropReason::Malformed)?;
             (key.src_port, key.dst_port) = (ports.src, ports.dst);
             if key.protocol == protocol::TCP {
-                let [_, flags] = pkt.read(transport + tcp::FLAGS - 1).ok_or(DropReason::Malformed)?;
+                let numbers =
+                    pkt.read(transport + Ports::LEN).map(u64::from_be_bytes).ok_or(DropReason::Malformed)?;
+                let control @ [_, flags] =
+                    pkt.read(transport + tcp::FLAGS - 1).ok_or(DropReason::Malformed)?;
+                headers.numbers =
+                    Numbers::new(numbers, control, unpadded_len(pkt).wrapping_sub(transport) as u32);
                 // A truncated segment is dropped by `nat`, and ends no connection.
                 let is_truncated = pkt.len() < transport + tcp::CHECKSUM + 2;
                 headers.flags = if is_truncated { flags & !(tcp::FIN | tcp::RST) } else { flags };
@@ -175,6 +182,16 @@ fn read(pkt: &Skb, key: &mut ConnectionKey, headers: &mut Headers) -> Result<boo
         protocol::ICMP | protocol::ICMPV6 => read_icmp(pkt, key, headers),
         _ => Ok(false),
     }
+}
+
+/// The length of a frame with a TCP segment. Only IPv4 is short enough to be padded, and BIG TCP has no length field.
+#[inline(always)]
+fn unpadded_len(pkt: &Skb) -> usize {
+    const MIN_FRAME: usize = 60;
+    if pkt.len() > MIN_FRAME {
+        return pkt.len();
+    }
+    pkt.at::<Ipv4Hdr>(ETH).map_or(MIN_FRAME, |ip| ETH + usize::from(u16::from_be_bytes(ip.tot_len)))
 }
 
 /// The ports of an echo message: its identifier is the source port of a request and the destination port of a reply.

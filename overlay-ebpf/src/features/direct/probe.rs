@@ -2,9 +2,10 @@
 
 use overlay_common::{
     DropReason, Vni,
-    direct::REPLY_OFFSET,
+    direct::{PROBE_TTL, REPLY_OFFSET},
     entropy,
-    header::{Header as _, ethertype},
+    fast_path::{FrameV4, FrameV6},
+    header::{Eth, Header as _, ethertype},
     mark,
     probe::Probe,
     vxlan::{Encapsulated, Inner, OuterV4, OuterV6},
@@ -56,6 +57,8 @@ stage!(
         }
         let inner = Inner { vni: Vni::ANCHOR, len: Probe::LEN as u16, tos: 0, port: entropy::source_port(0) };
         let (port, number) = (u16::from_be_bytes(reply.port_be()), reply.number());
+        let is_v6 = pkt.at::<Eth>(0)?.ethertype == ethertype::IPV6;
+        let ttl = if is_v6 { pkt.at::<FrameV6>(0)?.ttl() } else { pkt.at::<FrameV4>(0)?.ttl() };
         let outer = if vtep.is_v6() { OuterV6::LEN } else { OuterV4::LEN };
         pkt.resize(outer + Probe::LEN)?;
         if vtep.is_v6() {
@@ -63,7 +66,12 @@ stage!(
         } else {
             vtep.write_v4(inner, &mut pkt.at_mut::<Encapsulated<{ OuterV4::LEN }>>(0)?.outer);
         }
-        *pkt.at_mut::<Probe>(outer)? = Probe::new(port, number).reply();
+        let reply = pkt.at_mut::<Probe>(outer)?;
+        *reply = Probe::new(port, number).reply();
+        // Otherwise an imitation would reach a container.
+        if ttl == PROBE_TTL {
+            reply.accept_direct();
+        }
         pkt.set_mark(mark::to_vtep(index));
         pkt.redirect(vtep.via.ifindex)
     }

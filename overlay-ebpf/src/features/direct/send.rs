@@ -8,7 +8,7 @@ use overlay_common::{
     mark,
 };
 
-use super::{Addresses, remote_pod};
+use super::{Addresses, remote_pod, sample};
 use crate::{
     maps::{self, Network},
     packet::Skb,
@@ -91,11 +91,16 @@ fn is_derived(ip: Ip16, mac: u64, fdb: Fdb) -> bool {
 fn transmit(pkt: &mut Skb, key: DirectKey) -> Result<Attempt, DropReason> {
     let vtep_index = u32::from(key.vtep_index);
     let Ok(vtep) = maps::vtep(vtep_index) else { return Ok(Attempt::Declined) };
-    if !vtep.is_on_link() || !maps::is_direct_path(&key) {
+    let now = maps::nanos();
+    if !vtep.is_on_link() || !maps::is_direct_path(&key, now) {
         return Ok(Attempt::Declined);
     }
+    let Some(kind) = sample::kind(pkt, key.version == 4) else { return Ok(Attempt::Declined) };
     let Ok(frame) = pkt.at_mut::<FrameV4>(0) else { return Ok(Attempt::Declined) };
     vtep.write_macs(&mut frame.macs);
+    if maps::is_sample_due(kind, now) {
+        sample::report(pkt, key.vni);
+    }
     pkt.set_mark(mark::to_vtep(vtep_index));
     let _redirected = pkt.redirect(vtep.via.ifindex)?;
     maps::count(Counter::ToDirect);

@@ -142,7 +142,7 @@ impl Tracking {
         }
         let (segment, this) = (Segment { is_reply, ..self.segment() }, self.packet.both().0);
         let (before, is_outdated) = (this.entry.progress, this.entry.generation != self.generation);
-        this.entry.progress.advance(segment, this.entry.has(Connection::PICKED_UP), self.now);
+        this.entry.progress.advance(segment, this.entry.needs_only_reply(&this.key), self.now);
         this.entry.generation = self.generation;
         let is_established = this.entry.progress.state == Progress::ESTABLISHED;
         // Another CPU may be promoting the connection that a RST ends.

@@ -24,7 +24,10 @@ stage!(
         let Bulk { ref host, ending, now, .. } = cx.get()?.bulk;
         let translation = maps::translation(host).ok_or(DropReason::StraySegment)?;
         let (is_known, has_failed) = (translation.close(ending, now), ending != Ending::Finished);
-        if let Some(flow) = maps::bulk_flow(&translation.flow).filter(|flow| flow.host.ports == host.ports) {
+        let flow = maps::bulk_flow(&translation.flow).filter(|flow| flow.host.ports == host.ports);
+        // An endpoint that closes its socket sends no segment that could accept the offer.
+        let was_too_late = flow.is_none() && ending == Ending::NotAccepted;
+        if let Some(flow) = flow {
             flow.resume(translation.sent(), now);
             if has_failed {
                 flow.backoff.fail(now);
@@ -32,6 +35,7 @@ stage!(
         }
         if (has_failed || translation.is_established())
             && let Some(path) = maps::ensure_bulk_path(&host.peer)
+            && !(was_too_late && path.has_worked())
         {
             path.end(ending, now);
         }

@@ -28,8 +28,8 @@ use crate::{
 
 /// Recirculates a clone of a container's segment, which `from_clone` turns into a message. A timeout covers its loss.
 #[inline(always)]
-pub(super) fn post(pkt: &mut Skb, message: Message) {
-    let (before, port) = (pkt.mark(), pkt.ifindex());
+pub(super) fn post(pkt: &mut Skb, port: u32, message: Message) {
+    let before = pkt.mark();
     pkt.set_mark(mark::to_message(message));
     pkt.send_copy_ingress(port);
     pkt.set_mark(before);

@@ -75,7 +75,7 @@ stage!(
         let bulk = &mut cx.get()?.bulk;
         bulk.flow.open(0, bulk.now);
         maps::add_bulk_flow(&bulk.key, &bulk.flow);
-        let Some(flow) = maps::bulk_flow(&bulk.key).filter(|flow| !flow.backoff.is_waiting(bulk.now)) else {
+        let Some(flow) = maps::bulk_flow(&bulk.key) else {
             return Ok(());
         };
         let offered = bulk.host;

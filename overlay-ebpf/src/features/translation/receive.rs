@@ -52,11 +52,18 @@ stage!(
     /// Decides about a frame from the underlay device. `Context::hop` gets the VNI to count it under.
     #[symbol(translation_receive)]
     pub(crate) fn check(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Arrival, DropReason> {
-        let is_timeout = pkt.mark() == mark::TIMEOUT;
-        if !(is_timeout || pkt.is_for_host()) || pkt.has_vlan_tag() || parse(pkt, cx) == Parsed::Other {
+        let is_poll = pkt.mark() == mark::TIMEOUT;
+        // Most of the host's own packets end here.
+        if let Ok(frame) = pkt.at::<FrameV4>(0)
+            && frame.protocol().is_some()
+            && !has_host_port(maps::config()?, u32::from_be_bytes(frame.ports))
+        {
             return Ok(Arrival::NotTranslated);
         }
-        match decide(cx, is_timeout)? {
+        if !(is_poll || pkt.is_for_host()) || pkt.has_vlan_tag() || parse(pkt, cx) == Parsed::Other {
+            return Ok(Arrival::NotTranslated);
+        }
+        match decide(cx, is_poll)? {
             Step::Pass => return Ok(Arrival::NotTranslated),
             Step::Restore => return restore(pkt, cx).map(|()| Arrival::Restored),
             Step::Reply => {}
@@ -69,23 +76,20 @@ stage!(
 );
 
 stage!(
-    /// `is_timeout`: the segment is the agent's, and only names a connection that may have timed out.
+    /// `is_poll`: the segment is the agent's, and only names a connection for `Translation::poll`.
     #[symbol(translation_follow)]
-    fn decide(cx: &mut ContextCell, is_timeout: bool) -> Result<Step, DropReason> {
+    fn decide(cx: &mut ContextCell, is_poll: bool) -> Result<Step, DropReason> {
         let (Context { bulk, hop, .. }, config) = (cx.get()?, maps::config()?);
         if !has_host_port(config, bulk.key.ports) || bulk.key.dst != *own_vtep(config, &bulk.key.src) {
             return Ok(Step::Pass);
         }
         bulk.host = HostKey::new(bulk.key.src, bulk.key.ports.rotate_left(16));
         let Some(translation) = maps::translation(&bulk.host) else {
-            return Ok(if is_timeout { Step::Nothing } else { Step::Pass });
+            return Ok(if is_poll { Step::Nothing } else { Step::Pass });
         };
         hop.vni = translation.inbound.vni;
-        let receiving = if is_timeout {
-            translation
-                .timeout(bulk.now)
-                .filter(|_| translation.is_open())
-                .map_or(Receiving::Consume, Receiving::End)
+        let receiving = if is_poll {
+            translation.poll(bulk.now, maps::micros())
         } else {
             let was_established = translation.is_established();
             let receiving = translation.receive(&bulk.segment, bulk.now);
@@ -99,7 +103,10 @@ stage!(
         };
         match receiving {
             Receiving::Deliver => Ok(Step::Restore),
-            Receiving::Consume => Ok(Step::Nothing),
+            Receiving::Consume => {
+                translation.time_pong(maps::micros());
+                Ok(Step::Nothing)
+            }
             Receiving::Reply(message) => {
                 bulk.message = message;
                 Ok(Step::Reply)

@@ -3,9 +3,11 @@
 use overlay_common::{
     Counter, DropReason, copy, entropy,
     header::protocol,
-    map::{Fdb, Port},
+    map::{Fdb, Net, Port},
     tcp,
-    translation::{BulkFlow, Ending, Message, Sending, Translation, wire::MESSAGE_LEN},
+    translation::{
+        Advice, BulkFlow, EARLY_THRESHOLD_BYTES, Ending, Message, Sending, Translation, wire::MESSAGE_LEN,
+    },
 };
 
 use super::{
@@ -17,7 +19,7 @@ use super::{
 use crate::{
     context::{Bulk, ContextCell},
     helpers, maps,
-    packet::{Skb, inner::Flow},
+    packet::Skb,
     stage::{stage, stage_enum},
     verdict::Attempt,
 };
@@ -40,28 +42,36 @@ stage_enum!(
     }
 );
 
-/// Tries to send a frame from a port on a host connection to the node of an unencrypted, remote FDB entry.
+/// Tries to send a frame from the port with this interface index on a host connection to the node of an unencrypted,
+/// remote FDB entry.
 #[inline(always)]
 pub(crate) fn try_send(
     pkt: &mut Skb,
     cx: &mut ContextCell,
-    port: &Port,
+    (ifindex, port): (u32, &Port),
     vni: u32,
     fdb: Fdb,
-    flow: &Flow,
+    protocol: u8,
 ) -> Result<Attempt, DropReason> {
     let may_be_bulk = port.flags & Port::TRANSLATED != 0
-        && flow.protocol == protocol::TCP
-        && (pkt.gso_size() != 0 || maps::port_tracking(pkt.ifindex()).has_bulk != 0);
-    if may_be_bulk { send(pkt, cx, vni, fdb.to()) } else { Ok(Attempt::Declined) }
+        && protocol == protocol::TCP
+        && (pkt.gso_size() != 0 || maps::port_tracking(ifindex).has_bulk != 0);
+    if may_be_bulk { send(pkt, cx, ifindex, vni, fdb.to()) } else { Ok(Attempt::Declined) }
 }
 
 stage!(
     #[symbol(translation_send)]
-    fn send(pkt: &mut Skb, cx: &mut ContextCell, vni: u32, vtep_index: u32) -> Result<Attempt, DropReason> {
+    fn send(
+        pkt: &mut Skb,
+        cx: &mut ContextCell,
+        port: u32,
+        vni: u32,
+        vtep_index: u32,
+    ) -> Result<Attempt, DropReason> {
         if parse(pkt, cx) == Parsed::Other || pkt.is_from_packet_socket() {
             return Ok(Attempt::Declined);
         }
+        cx.get()?.bulk.key.ifindex = port;
         let message = match decide(pkt, cx, vni, vtep_index)? {
             Step::Translate => {
                 rewrite(pkt, cx)?;
@@ -75,7 +85,7 @@ stage!(
             Step::Close => (close(cx) == Ok(Closed::Known)).then_some(Message::Reset),
         };
         if let Some(message) = message {
-            message::post(pkt, message);
+            message::post(pkt, port, message);
         }
         Ok(Attempt::Declined)
     }
@@ -89,7 +99,9 @@ stage!(
         let is_last = bulk.segment.flags & (tcp::SYN | tcp::FIN | tcp::RST | tcp::ACK) != tcp::ACK;
         bulk.frame.vni = vni;
         let Some(flow) = maps::bulk_flow(&bulk.key) else {
-            if is_bulk && !is_last && vtep.may_translate() {
+            // The destination may be in a routed network with another routing mode.
+            let is_accepted = || maps::net(vni).is_some_and(|net| net.flags & Net::TRANSLATED != 0);
+            if is_bulk && !is_last && vtep.may_translate() && is_accepted() {
                 bulk.flow.open(bulk.segment.seq, bulk.now);
                 maps::add_bulk_flow(&bulk.key, &bulk.flow);
                 maps::track_bulk(bulk.key.ifindex);
@@ -108,8 +120,10 @@ stage!(
         }
         flow.refresh(&bulk.segment, bulk.now);
         let Some(translation) = translation else {
-            let is_ready = flow.send(&bulk.segment, bulk.now) && is_bulk && vtep.may_translate();
-            return Ok(if is_ready { Step::Offer } else { Step::Tunnel });
+            let is_ready = flow.send(&bulk.segment, bulk.now)
+                || flow.is_ready(EARLY_THRESHOLD_BYTES, bulk.now)
+                    && maps::bulk_path(&vtep.addr).is_some_and(|path| path.starts_early());
+            return Ok(if is_ready && is_bulk && vtep.may_translate() { Step::Offer } else { Step::Tunnel });
         };
         if let Some(ending) = translation.timeout(bulk.now) {
             bulk.ending = ending;
@@ -136,7 +150,14 @@ fn follow(
     } else if translation.outbound != bulk.frame || usize::from(bulk.segment.header_len) == MESSAGE_LEN {
         Sending::Tunnel
     } else {
-        translation.send(flow, &bulk.segment, is_bulk, bulk.now)
+        match consult_path(bulk, translation) {
+            Advice::AVOID => Sending::End(Ending::Slow),
+            Advice::COMPARE => {
+                translation.record(&bulk.segment, bulk.now);
+                Sending::Tunnel
+            }
+            _ => translation.send(flow, &bulk.segment, is_bulk, bulk.now),
+        }
     };
     Ok(match sending {
         Sending::Translate => return address_to_peer(bulk).map(|()| Step::Translate),
@@ -152,6 +173,19 @@ fn follow(
     })
 }
 
+/// Tells the path if a connection works, and returns the agent's advice for its segment.
+#[inline(always)]
+fn consult_path(bulk: &Bulk, translation: &Translation) -> Advice {
+    if bulk.segment.len == 0 || !translation.is_established() {
+        return Advice::TRANSLATE;
+    }
+    let Some(path) = maps::bulk_path(&bulk.host.peer) else { return Advice::TRANSLATE };
+    if translation.is_clean() {
+        path.confirm();
+    }
+    path.advice
+}
+
 stage!(
     /// Adds a host connection for the flow; `None` if its path has just failed or no port is free.
     #[symbol(translation_offer)]
@@ -160,7 +194,7 @@ stage!(
         let (Some(flow), Some(ports)) = (maps::bulk_flow(&bulk.key), maps::source_ports()) else {
             return Ok(None);
         };
-        if maps::bulk_path(peer).is_some_and(|path| path.backoff.is_waiting(bulk.now)) {
+        if maps::bulk_path(peer).is_some_and(|path| !path.admits(bulk.now)) {
             return Ok(None);
         }
         bulk.translation.offer(&bulk.key, &bulk.frame, vtep_index, &bulk.segment, bulk.now);
@@ -176,6 +210,7 @@ stage!(
                 return Ok(Some(()));
             }
         }
+        flow.resume(bulk.segment.end(), bulk.now);
         if let Some(path) = maps::ensure_bulk_path(peer) {
             path.end(Ending::TableFull, bulk.now);
         }

@@ -30,6 +30,8 @@ pub(super) enum Decision {
     Reply,
     /// It has been rewritten into a query for the DNS server.
     Query,
+    /// It is unchanged, and a reply of a connection with `Connection::LOCAL`.
+    Bypass,
     /// Replicate it to its multicast recipients.
     Replicate,
     /// Replicate an ARP or ND request to the endpoints that may have addresses not in the tables.
@@ -45,6 +47,8 @@ stage_enum!(
         Reply,
         /// A query for the DNS server.
         Query,
+        /// Nothing; see `Decision::Bypass`.
+        Bypass,
     }
 );
 
@@ -81,6 +85,7 @@ pub(super) fn slow_path(
         }
         Rewritten::Reply => Decision::Reply,
         Rewritten::Query => Decision::Query,
+        Rewritten::Bypass => Decision::Bypass,
     })
 }
 
@@ -97,6 +102,9 @@ stage!(
             if may_be_tracked { conntrack::outbound(pkt, cx, delivery)? } else { Outbound::Untracked };
         let is_tracked = match tracked {
             Outbound::Untracked => false,
+            Outbound::Tracked if cx.get()?.tracking.connection().has(Connection::BYPASS) => {
+                return Ok(Rewritten::Bypass);
+            }
             Outbound::Tracked => true,
             Outbound::Rejected => return service::reject(pkt, cx).map(|()| Rewritten::Reply),
         };
@@ -117,8 +125,11 @@ stage!(
         }
         if is_tracked {
             conntrack::translate(pkt, cx)?;
-            if cx.get()?.hop.fdb.flags() & Fdb::HOST != 0 {
+            let Context { hop, tracking, .. } = cx.get()?;
+            if hop.fdb.flags() & Fdb::HOST != 0 {
                 mark_balanced(pkt, cx)?;
+            } else if tracking.connection().has(Connection::LOCAL) && hop.fdb.delivery() == Fdb::PEER {
+                hop.skip_tracking();
             }
         }
         rewrite(pkt, cx).map(|()| Rewritten::ForHop)

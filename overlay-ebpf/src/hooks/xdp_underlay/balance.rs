@@ -10,12 +10,13 @@ use overlay_common::{
     fast_path::{FrameV4, FrameV6},
     header::protocol,
     map::{ConnectionKey, Published},
+    sequence::Numbers,
     tcp, vxlan,
 };
 
 use super::transmit::{self, NextHop};
 use crate::{
-    context::{Context, ContextCell},
+    context::{Context, ContextCell, Tracking},
     features::{
         bypass::{self, Location, admit},
         conntrack,
@@ -113,7 +114,7 @@ stage!(
         if frame.len() > usize::from(mtu) + ETH || !frame.is_linear() {
             return Ok(Checked::LeftToTc);
         }
-        let Some(flags) = check_headers(frame, tracking.key(), flow) else { return Ok(Checked::LeftToTc) };
+        let Some(flags) = check_headers(frame, tracking, flow) else { return Ok(Checked::LeftToTc) };
         (flow.hash, flow.protocol) = (tracking.key().hash(), tracking.key().protocol);
         tracking.start_in_xdp(flow.family == Family::V6, flags).map(|()| Checked::Forwardable)
     }
@@ -121,28 +122,37 @@ stage!(
 
 /// Returns the TCP flags; `None` if the packet is malformed, its TTL ends here or its checksum is incomplete.
 #[inline(always)]
-fn check_headers(frame: &XdpBuff, key: &ConnectionKey, flow: &Flow) -> Option<u8> {
+fn check_headers(frame: &XdpBuff, tracking: &mut Tracking, flow: &Flow) -> Option<u8> {
     if flow.family == Family::V6 {
         let ip = frame.at::<Ipv6Hdr>(ETH)?;
         // A mapped address would be mistaken for that IPv4 address.
-        if ip.hop_limit <= 1 || key.src.is_v4() || key.dst.is_v4() {
+        if ip.hop_limit <= 1 || tracking.key().src.is_v4() || tracking.key().dst.is_v4() {
             return None;
         }
-        return check_transport(frame, key, ETH + Ipv6Hdr::LEN, u16::from_be_bytes(ip.payload_len).into());
+        return check_transport(
+            frame,
+            tracking,
+            ETH + Ipv6Hdr::LEN,
+            u16::from_be_bytes(ip.payload_len).into(),
+        );
     }
     let ip = frame.at::<Ipv4Hdr>(ETH)?;
     if ip.ttl <= 1 || !vxlan::is_ipv4_checksum_valid(ip) {
         return None;
     }
     let len = usize::from(u16::from_be_bytes(ip.tot_len)).checked_sub(Ipv4Hdr::LEN)?;
-    check_transport(frame, key, ETH + Ipv4Hdr::LEN, len)
+    check_transport(frame, tracking, ETH + Ipv4Hdr::LEN, len)
 }
 
 /// Like `check_headers`, for the `len` bytes at an offset.
 #[inline(always)]
-fn check_transport(frame: &XdpBuff, key: &ConnectionKey, at: usize, len: usize) -> Option<u8> {
+fn check_transport(frame: &XdpBuff, tracking: &mut Tracking, at: usize, len: usize) -> Option<u8> {
+    let key = &tracking.packet.this().key;
     let (shortest, flags, checksum) = if key.protocol == protocol::TCP {
         let header = frame.at::<[u8; TCP_LEN]>(at)?;
+        let numbers = u64::from_be_bytes(*header[4..].first_chunk()?);
+        tracking.headers.numbers =
+            Numbers::new(numbers, [header[tcp::FLAGS - 1], header[tcp::FLAGS]], len as u32);
         (TCP_LEN, header[tcp::FLAGS], [header[tcp::CHECKSUM], header[tcp::CHECKSUM + 1]])
     } else {
         let header = frame.at::<[u8; UDP_LEN]>(at)?;

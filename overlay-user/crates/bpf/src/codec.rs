@@ -35,7 +35,9 @@ pub(super) fn node(entry: &NodeEntry) -> map::NodeConfig {
     let shared_vni = if entry.shared_vni { map::NodeConfig::SHARED_VNI } else { 0 };
     let direct = if entry.direct { map::NodeConfig::DIRECT } else { 0 };
     let balances = if entry.balances { map::NodeConfig::BALANCES } else { 0 };
-    config.flags = shared_vni | direct | balances | if entry.shared { map::NodeConfig::SHARED } else { 0 };
+    let local = if entry.balances_local { map::NodeConfig::BALANCES_LOCAL } else { 0 };
+    config.flags =
+        shared_vni | direct | balances | local | if entry.shared { map::NodeConfig::SHARED } else { 0 };
     config
 }
 
@@ -57,6 +59,7 @@ pub(super) fn decode_node(config: map::NodeConfig) -> Option<NodeEntry> {
         shared_vni: config.flags & map::NodeConfig::SHARED_VNI != 0,
         direct: config.flags & map::NodeConfig::DIRECT != 0,
         balances: config.flags & map::NodeConfig::BALANCES != 0,
+        balances_local: config.flags & map::NodeConfig::BALANCES_LOCAL != 0,
     })
 }
 
@@ -64,7 +67,8 @@ pub(super) fn decode_node(config: map::NodeConfig) -> Option<NodeEntry> {
 pub(super) fn net(net: &Net, slice: Slice) -> map::Net {
     let shared_vni = if net.shared_vni { map::Net::SHARED_VNI } else { 0 };
     let direct = if net.direct { map::Net::DIRECT } else { 0 };
-    let flags = shared_vni | direct | if net.encrypted { map::Net::ENCRYPTED } else { 0 };
+    let translated = if net.translated { map::Net::TRANSLATED } else { 0 };
+    let flags = shared_vni | direct | translated | if net.encrypted { map::Net::ENCRYPTED } else { 0 };
     let wireguard = net.wireguard.map_or(0, |ifindex| ifindex.0);
     let mut value =
         map::Net::new(flags).with_gateways(net.gateway_v4, net.gateway_v6).with_wireguard(wireguard);
@@ -82,6 +86,7 @@ pub(super) fn decode_net(net: map::Net) -> Net {
         wireguard: net.wireguard().map(Ifindex),
         shared_vni: net.flags & map::Net::SHARED_VNI != 0,
         direct: net.flags & map::Net::DIRECT != 0,
+        translated: net.flags & map::Net::TRANSLATED != 0,
         subnet,
         gateway_v4: net.gateway_v4().map(Ipv4Addr::from),
         gateway_v6: net.gateway_v6().map(Ip16::octets).map(Ipv6Addr::from),
@@ -283,6 +288,7 @@ mod tests {
                     wireguard,
                     shared_vni: encrypted,
                     direct: !encrypted,
+                    translated: !encrypted,
                     subnet,
                     gateway_v4,
                     gateway_v6,

@@ -48,6 +48,7 @@ pub fn vtep(vtep: &vxlan::Vtep) -> vxlan::Vtep {
         shared_vni: false,
         direct: false,
         balances: false,
+        balances_local: false,
         uplinks: [].into(),
     };
     codec::vtep(&node, vtep.addr.to_ip(), &codec::decode_vtep(vtep, None))

@@ -139,8 +139,9 @@ pub struct Bpf {
     /// `None` while maps are staged.
     sweeper: Option<Sweeper>,
     freed: Freed,
-    /// When `sweep_translations` next has work.
+    /// When `maintain_translation` next has work.
     translations_due: Instant,
+    meters: translation::Meters,
 }
 
 impl Bpf {
@@ -196,6 +197,7 @@ impl Bpf {
             sweeper: None,
             freed,
             translations_due: Instant::now(),
+            meters: translation::Meters::default(),
         };
         this.start_sweeper()?;
         Ok(this)

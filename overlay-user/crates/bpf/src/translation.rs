@@ -1,6 +1,11 @@
-//! The maps of translation. The programs write them; the agent ends idle host connections and deletes old entries.
+//! The maps of translation. The programs write them; the agent polls host connections, advises their paths, and deletes
+//! old entries.
+
+mod comparison;
+mod meter;
 
 use std::{
+    mem,
     net::{IpAddr, SocketAddr},
     path::Path,
     time::{Duration, Instant},
@@ -12,7 +17,8 @@ use overlay_common::{
     header::{ethertype, protocol},
     mark,
     translation::{
-        self, BulkFlow, FlowKey, HostKey, Message, Millis, SourcePorts, Translation,
+        self, Advice, BulkFlow, FlowKey, HostKey, MAX_TRANSLATIONS, Message, Millis, SourcePorts,
+        Translation,
         wire::{self, HOST_HOP, IpFields, MESSAGE_LEN},
     },
 };
@@ -26,11 +32,12 @@ use overlay_model::{
 };
 use rustix::time::{ClockId, clock_gettime};
 
+pub(super) use self::meter::Meters;
 use super::{
     Bpf,
     errors::on_map,
     load::{self, Destination},
-    maps::{entries, open, remove},
+    maps::{entries, open, put, remove},
     stage::Stage,
     variant::Variant,
 };
@@ -40,6 +47,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 /// The node that chooses a port waits this much longer, so that the other has deleted its entry.
 const CHOOSER_DELAY: Millis = Millis(1000);
+/// In a crowded table, a flow without a host connection is deleted after this idle time.
+const CROWDED_MEMORY: Millis = Millis(1000);
 
 pub(super) struct TranslationMaps {
     connections: HashMap<MapData, HostKey, Translation>,
@@ -64,20 +73,54 @@ impl TranslationMaps {
             .set(0, SourcePorts { first, count: last_port - first + 1 }, 0)
             .map_err(on_map("BULK_PORTS"))
     }
+
+    fn sweep_flows(&mut self, is_needed: bool, now: Millis) -> Result<(), DatapathError> {
+        let flows = entries(&self.flows, "BULK_FLOWS")?;
+        let is_crowded = is_crowded(flows.len(), MAX_TRANSLATIONS);
+        for (key, flow) in flows {
+            let memory = if flow.host.ports == 0 { CROWDED_MEMORY } else { translation::IDLE };
+            if !is_needed || flow.is_expired(now) || is_crowded && flow.idle(now) > memory {
+                remove(&mut self.flows, "BULK_FLOWS", key)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a connection has timed out, or its flow has paused in the handshake.
+    fn is_stuck(&self, connection: &Translation, now: Millis) -> bool {
+        connection.is_open()
+            && (connection.timeout(now).is_some()
+                || connection.is_agreed() && self.flows.get(&connection.flow, 0).is_ok())
+    }
+}
+
+/// The last eighth of a table is for the flows that gain most.
+const fn is_crowded(entries: usize, capacity: u32) -> bool {
+    entries * 8 > capacity as usize * 7
 }
 
 impl Bpf {
-    /// Sweeps the maps, and keeps the full programs while translation is needed or has host connections. `None` if that is not due.
+    #[doc(hidden)]
+    #[deprecated = "use `maintain_translation`"]
     pub fn sweep_translations(
         &mut self,
         is_needed: impl FnOnce() -> bool,
+    ) -> Option<Result<(), DatapathError>> {
+        self.maintain_translation(is_needed, |_| None)
+    }
+
+    /// Sweeps the maps, and keeps the full programs while translation is needed or has host connections. `None` if that is not due.
+    pub fn maintain_translation(
+        &mut self,
+        is_needed: impl FnOnce() -> bool,
+        vxlan_rtt: impl Fn(IpAddr) -> Option<Duration>,
     ) -> Option<Result<(), DatapathError>> {
         if Instant::now() < self.translations_due || self.stage != Stage::Committed {
             return None;
         }
         self.translations_due = Instant::now() + SWEEP_INTERVAL;
         let (variant, is_needed) = (self.variant(), is_needed());
-        let is_in_use = if variant == Variant::Full { self.sweep(is_needed) } else { Ok(false) };
+        let is_in_use = if variant == Variant::Full { self.sweep(is_needed, vxlan_rtt) } else { Ok(false) };
         // A failed sweep must not keep a finished load waiting.
         let switched = self.ensure_variant(variant, is_needed || !matches!(is_in_use, Ok(false)));
         if !matches!(switched, Ok(()) | Err(DatapathError::Loading)) {
@@ -87,27 +130,44 @@ impl Bpf {
     }
 
     /// Returns whether there were host connections.
-    fn sweep(&mut self, is_needed: bool) -> Result<bool, DatapathError> {
-        let (now, time_wait) = (now(), self.options.translation.time_wait.0 * 1000);
+    fn sweep(
+        &mut self,
+        is_needed: bool,
+        vxlan_rtt: impl Fn(IpAddr) -> Option<Duration>,
+    ) -> Result<bool, DatapathError> {
+        let (now, TranslationSettings { first_port, last_port, time_wait }) =
+            (now(), self.options.translation);
         let (maps, vteps) = (&mut self.maps.translations, &self.maps.vtep_indices);
         let Some(node) = &self.maps.known_node else { return Ok(false) };
-        let (connections, mut frames) = (entries(&maps.connections, "TRANSLATIONS")?, Vec::new());
+        maps.sweep_flows(is_needed, now)?;
+        let (connections, paths) =
+            (entries(&maps.connections, "TRANSLATIONS")?, entries(&maps.paths, "BULK_PATHS")?);
+        let peers = paths.iter().map(|(peer, _)| Ip16::v6(*peer).to_ip());
+        let peers = peers.filter(|peer| is_needed && vteps.contains_key(peer));
+        let readings = self.meters.read(peers, &connections, vxlan_rtt, Instant::now());
+        let capacity = MAX_TRANSLATIONS.min(u32::from(last_port - first_port) + 1);
+        for (peer, mut path) in paths {
+            let advice = match readings.get(&Ip16::v6(peer).to_ip()).map(|reading| reading.advice) {
+                None => {
+                    remove(&mut maps.paths, "BULK_PATHS", peer)?;
+                    continue;
+                }
+                Some(Advice::TRANSLATE) if is_crowded(connections.len(), capacity) => Advice::CONSERVE,
+                Some(advice) => advice,
+            };
+            if mem::replace(&mut path.advice, advice) != advice {
+                put(&mut maps.paths, "BULK_PATHS", peer, path)?;
+            }
+        }
+        let mut frames = Vec::new();
         for (key, connection) in &connections {
             let delay = if key.ports as u16 == node.udp_port { CHOOSER_DELAY.0 } else { 0 };
-            if connection.is_expired(Millis(time_wait + delay), now) {
+            let is_pinged =
+                readings.get(&key.peer.to_ip()).is_some_and(|reading| reading.ping == Some(key.ports));
+            if connection.is_expired(Millis(time_wait.0 * 1000 + delay), now) {
                 remove(&mut maps.connections, "TRANSLATIONS", key)?;
-            } else if connection.is_open() && connection.timeout(now).is_some() {
-                frames.extend(timeout_frame(node, key, connection));
-            }
-        }
-        for (key, flow) in entries(&maps.flows, "BULK_FLOWS")? {
-            if flow.is_expired(now) || !is_needed {
-                remove(&mut maps.flows, "BULK_FLOWS", key)?;
-            }
-        }
-        for (peer, _) in entries(&maps.paths, "BULK_PATHS")? {
-            if !(is_needed && vteps.contains_key(&Ip16::v6(peer).to_ip())) {
-                remove(&mut maps.paths, "BULK_PATHS", peer)?;
+            } else if is_pinged || maps.is_stuck(connection, now) {
+                frames.extend(poll_frame(node, key, connection));
             }
         }
         if !frames.is_empty() {
@@ -159,8 +219,8 @@ fn own_vtep(node: &NodeEntry, key: &HostKey) -> Option<IpAddr> {
     if key.peer.is_v4() { node.vtep_v4.map(IpAddr::from) } else { node.vtep_v6.map(IpAddr::from) }
 }
 
-/// A segment as from the other node, which the programs turn into the connection's RST.
-fn timeout_frame(node: &NodeEntry, key: &HostKey, connection: &Translation) -> Option<Vec<u8>> {
+/// A segment as from the other node, which the programs turn into the message of `Translation::poll`.
+fn poll_frame(node: &NodeEntry, key: &HostKey, connection: &Translation) -> Option<Vec<u8>> {
     let own = Ip16::from(own_vtep(node, key)?);
     let ip = IpFields { hop: HOST_HOP, len: MESSAGE_LEN as u16, id: 0, tos: 0 };
     let (ip_v4, ip_v6) = (ip.v4(key.peer, own), ip.v6(key.peer, own));

@@ -145,6 +145,8 @@ pub struct NodeEntry {
     pub direct: bool,
     /// Whether TC balances published ports.
     pub balances: bool,
+    /// Whether it also serves their local backends.
+    pub balances_local: bool,
     /// The devices through which other nodes are reached. VXLAN packets that enter by one of them may be forwarded.
     pub uplinks: BTreeSet<Ifindex>,
 }
@@ -192,6 +194,8 @@ pub struct Net {
     pub shared_vni: bool,
     /// Whether it is routed directly where the path allows it.
     pub direct: bool,
+    /// Whether it translates bulk TCP.
+    pub translated: bool,
     /// Its first IPv4 subnet. Most of the network's MAC addresses are derived from addresses in it.
     pub subnet: Option<Ipv4Net>,
     /// The IPv4 gateway, which is the source of ICMP "fragmentation needed" errors.

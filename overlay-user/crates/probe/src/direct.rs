@@ -3,13 +3,21 @@
 //! A path starts on VXLAN. Once the other node says that it accepts the network's packets, each round sends a probe of
 //! each `Kind`, because filters treat them differently. The path is direct until `LIFETIME` after the last probes that all passed.
 
+mod imitations;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
 
 use overlay_common::{direct::MAX_DIRECT_PATHS, probe::Probe};
 use overlay_model::tables::direct::{Deadlines, DirectPath, Obstacle, SamplePacket};
+
+pub(super) use self::imitations::Headers;
+use self::imitations::Imitations;
 
 /// The time between the rounds of a path that works.
 const INTERVAL: Duration = Duration::from_millis(300);
@@ -42,6 +50,8 @@ pub(super) enum Kind {
     /// A FIN without a connection. Each direction may use VXLAN at any time, so a firewall that drops it would break
     /// connections. Unlike an ACK or a SYN-ACK, it is invalid in every state that the SYNs can cause (`tcp_conntracks`).
     Stray,
+    /// A container's packet, with the addresses of the request's sample.
+    Imitation(Headers),
 }
 
 /// What a node answers to `Kind::Question`.
@@ -87,6 +97,8 @@ struct PathState {
     /// Since when all have passed without interruption.
     working_since: Option<Duration>,
     hold: Duration,
+    /// Whether the node has recognized the last probe by its TTL. Those before 0.4.0 do not.
+    takes_imitations: bool,
 }
 
 impl PathState {
@@ -146,12 +158,16 @@ pub(super) struct DirectPaths {
     /// The probes without a reply by serial number, each with the deadline that it would earn.
     pending: BTreeMap<u64, (DirectPath, Kind, Duration)>,
     next_serial: u64,
+    imitations: Imitations,
+    /// The addresses of the local endpoints.
+    pub(super) sources: BTreeSet<IpAddr>,
 }
 
 impl DirectPaths {
     /// Sets the paths to probe.
     pub(super) fn set(&mut self, samples: BTreeMap<DirectPath, SamplePacket>) {
         self.paths.retain(|path, _| samples.contains_key(path));
+        self.imitations.retain_paths(|path| samples.contains_key(path));
         self.excess.clear();
         for (path, sample) in samples {
             if let Some(state) = self.paths.get_mut(&path) {
@@ -165,10 +181,26 @@ impl DirectPaths {
                     unanswered: [0; 3],
                     working_since: None,
                     hold: Duration::ZERO,
+                    takes_imitations: false,
                 };
                 self.paths.insert(path, state);
             } else {
                 self.excess.push(path);
+            }
+        }
+    }
+
+    /// Adds the frames that the programs have sampled, each with its VNI.
+    pub(super) fn add_samples<'f>(&mut self, frames: impl Iterator<Item = (u32, &'f [u8])>, now: Duration) {
+        let usable = self.paths.iter().filter(|(_, state)| state.takes_imitations);
+        let paths: BTreeMap<_, _> = usable
+            .map(|(path, state)| ((path.vni.get(), path.is_v6, state.sample.dst_mac.octets()), *path))
+            .collect();
+        for (vni, frame) in frames {
+            if let Some((headers, mac)) = Headers::parse(frame).zip(frame.first_chunk())
+                && let Some(path) = paths.get(&(vni, headers.ips[0].is_ipv6(), *mac))
+            {
+                self.imitations.add(*path, headers, now);
             }
         }
     }
@@ -186,9 +218,9 @@ impl DirectPaths {
         let count = self.paths.len();
         let scaled = |time| scaled(time, count);
         self.paths.values_mut().for_each(|state| state.expire(now));
+        let mut probes = self.imitate(now);
         let mut due: Vec<_> = self.paths.iter_mut().filter(|(_, state)| state.due <= now).collect();
         due.sort_by_key(|(_, state)| state.due);
-        let mut requests = Vec::new();
         for (path, state) in due.into_iter().take(MAX_BURST) {
             let interval = if state.working_since.is_some() { INTERVAL } else { RETRY_INTERVAL };
             // The caller's timer is not exact, and a call that is slightly early must not postpone the round.
@@ -197,20 +229,32 @@ impl DirectPaths {
                 if let Some(index) = kind.index() {
                     state.unanswered[index] = state.unanswered[index].saturating_add(1);
                 }
-                self.next_serial += 1;
-                self.pending.insert(self.next_serial, (*path, *kind, now + scaled(LIFETIME)));
-                requests.push(Request {
-                    path: *path,
-                    sample: state.sample,
-                    kind: *kind,
-                    serial: self.next_serial,
-                });
+                probes.push((*path, state.sample, *kind));
             }
         }
-        requests
+        let request = |(path, sample, kind)| {
+            self.next_serial += 1;
+            self.pending.insert(self.next_serial, (path, kind, now + scaled(LIFETIME)));
+            Request { path, sample, kind, serial: self.next_serial }
+        };
+        probes.into_iter().map(request).collect()
     }
 
-    /// Records a reply. `answer` counts if the probe was a question.
+    fn imitate(&mut self, now: Duration) -> Vec<(DirectPath, SamplePacket, Kind)> {
+        let works = |state: &PathState| {
+            state.takes_imitations && state.working_since.is_some() && state.unanswered.contains(&0)
+        };
+        let packets = self.imitations.round(|path| self.paths.get(path).is_some_and(works), now);
+        let probe = |(path, headers): (DirectPath, Headers)| {
+            let (typical, [src, dst]) = (self.paths.get(&path)?.sample, headers.ips);
+            // The other node drops the address of a removed container, whose successor may meet the same filter.
+            let src = if self.sources.contains(&src) { src } else { typical.src };
+            Some((path, SamplePacket { src, dst, ..typical }, Kind::Imitation(headers)))
+        };
+        packets.into_iter().filter_map(probe).collect()
+    }
+
+    /// Records a reply. Unless the probe was a question, `answer` says whether its TTL was recognized.
     pub(super) fn record_reply(&mut self, serial: u64, answer: Answer, now: Duration) {
         let Some((path, kind, deadline)) = self.pending.remove(&serial) else { return };
         let Some(state) = self.paths.get_mut(&path) else { return };
@@ -222,6 +266,10 @@ impl DirectPaths {
             state.answer = Some(answer);
             return;
         }
+        if let Kind::Imitation(headers) = &kind {
+            return self.imitations.record_reply(path, headers, now);
+        }
+        state.takes_imitations = answer == Answer::Yes;
         let waived = Kind::Stray.index().filter(|_| state.answer == Some(Answer::YesThroughFirewalls));
         for index in kind.index().into_iter().chain(waived) {
             (state.deadlines[index], state.unanswered[index]) = (state.deadlines[index].max(deadline), 0);
@@ -231,14 +279,26 @@ impl DirectPaths {
         }
     }
 
+    fn status(&self, path: &DirectPath, state: &PathState, now: Duration) -> Result<Duration, Obstacle> {
+        if self.imitations.dropped().contains_key(path) { Err(Obstacle::Filtered) } else { state.status(now) }
+    }
+
+    /// A container's packet that a path to this VTEP drops.
+    pub(super) fn dropped(&self, vtep: IpAddr) -> Option<&Headers> {
+        self.imitations.dropped().iter().find_map(|(path, headers)| (path.vtep == vtep).then_some(headers))
+    }
+
     /// The paths that are routed directly now.
     pub(super) fn deadlines(&self, now: Duration) -> Deadlines {
-        self.paths.iter().filter_map(|(path, state)| Some((*path, state.status(now).ok()?))).collect()
+        self.paths
+            .iter()
+            .filter_map(|(path, state)| Some((*path, self.status(path, state, now).ok()?)))
+            .collect()
     }
 
     /// For each node's VTEP, what keeps each of its paths on VXLAN; `None` for a direct path.
     pub(super) fn obstacles(&self, now: Duration) -> BTreeMap<IpAddr, Vec<Option<Obstacle>>> {
-        let probed = self.paths.iter().map(|(path, state)| (path, state.status(now).err()));
+        let probed = self.paths.iter().map(|(path, state)| (path, self.status(path, state, now).err()));
         let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (path, obstacle) in
             probed.chain(self.excess.iter().map(|path| (path, Some(Obstacle::TooManyPaths))))
@@ -253,7 +313,7 @@ impl Kind {
     /// The index in the arrays of `PathState`.
     const fn index(self) -> Option<usize> {
         match self {
-            Self::Question => None,
+            Self::Question | Self::Imitation(_) => None,
             Self::Tcp => Some(0),
             Self::Udp => Some(1),
             Self::Stray => Some(2),

@@ -4,18 +4,17 @@ use std::net::{IpAddr, SocketAddr};
 
 use overlay_common::{
     MacAddr, Vni,
-    direct::{PROBE_PORTS, REPLY_OFFSET},
+    direct::{PROBE_PORTS, PROBE_TTL, REPLY_OFFSET},
     header::{Eth, Header as _, ethertype, protocol},
     probe::Probe,
     tcp, vxlan,
 };
 
-use super::direct::{Kind, Request};
+use super::direct::{Headers, Kind, Request};
 
 /// The length of a VXLAN header.
 pub(super) const VXLAN: usize = 8;
 const UDP: usize = 8;
-const TTL: u8 = 64;
 
 /// Builds a VXLAN probe whose inner packet has the given length.
 pub(super) fn probe(probe: Probe, length: u16) -> Vec<u8> {
@@ -39,26 +38,48 @@ pub(super) fn direct(Request { path, sample, kind, .. }: &Request, probe: Probe)
     let mut segment = vec![0; reply_at];
     segment[..4].copy_from_slice(&PROBE_PORTS);
     segment.extend(probe.reply().to_bytes());
-    let (protocol, checksum_at) = match kind {
+    let (protocol, flags) = match kind {
         Kind::Question => return self::probe(probe, 0),
-        Kind::Tcp | Kind::Stray => {
-            let flags = if *kind == Kind::Tcp { tcp::SYN } else { tcp::FIN | tcp::ACK };
-            // The data offset, the flags, and the window.
-            segment[tcp::FLAGS - 1..][..4].copy_from_slice(&[5 << 4, flags, 0xff, 0xff]);
-            (protocol::TCP, tcp::CHECKSUM)
-        }
+        Kind::Tcp => (protocol::TCP, tcp::SYN),
+        Kind::Stray => (protocol::TCP, tcp::FIN | tcp::ACK),
         Kind::Udp => {
             segment.resize(usize::from(sample.length).saturating_sub(ip_header).max(segment.len()), 0);
-            let length = segment.len() as u16;
-            segment[4..6].copy_from_slice(&length.to_be_bytes());
-            (protocol::UDP, 6)
+            (protocol::UDP, 0)
+        }
+        Kind::Imitation(Headers { protocol, transport, .. }) => {
+            segment[..transport.len()].copy_from_slice(transport);
+            // It must not close the connection in a device that tracks it.
+            (*protocol, if transport[tcp::FLAGS] & tcp::SYN == 0 { tcp::ACK } else { transport[tcp::FLAGS] })
         }
     };
-    // A stateful firewall drops packets with a wrong checksum.
-    let lengths = [u16::from(protocol), segment.len() as u16].map(u16::to_be_bytes).concat();
-    let sum = checksum(&[&octets(sample.src)[..], &octets(sample.dst), &lengths, &segment].concat());
-    segment[checksum_at..][..2].copy_from_slice(&if sum == [0; 2] { [0xff; 2] } else { sum });
+    complete(&mut segment, [sample.src, sample.dst], protocol, flags);
     ip_frame([sample.dst_mac, sample.src_mac], [sample.src, sample.dst], protocol, &segment)
+}
+
+/// Writes the lengths, the TCP flags and the checksum of a transport header. A firewall may check them.
+fn complete(segment: &mut [u8], ips: [IpAddr; 2], protocol: u8, flags: u8) {
+    let length = (segment.len() as u16).to_be_bytes();
+    let checksum_at = match protocol {
+        protocol::TCP => {
+            // The data offset, the flags, and the window.
+            segment[tcp::FLAGS - 1..][..4].copy_from_slice(&[5 << 4, flags, 0xff, 0xff]);
+            tcp::CHECKSUM
+        }
+        protocol::UDP => {
+            segment[4..6].copy_from_slice(&length);
+            6
+        }
+        protocol::ICMP | protocol::ICMPV6 => 2,
+        _ => return,
+    };
+    segment[checksum_at..][..2].fill(0);
+    let pseudo_header = [&ips.map(octets).concat()[..], &[0, protocol], &length].concat();
+    let sum = if protocol == protocol::ICMP {
+        checksum(segment)
+    } else {
+        checksum(&[&pseudo_header, &*segment].concat())
+    };
+    segment[checksum_at..][..2].copy_from_slice(&if sum == [0; 2] { [0xff; 2] } else { sum });
 }
 
 fn vxlan_header() -> [u8; VXLAN] {
@@ -71,10 +92,11 @@ fn ip_frame(macs: [MacAddr; 2], ips: [IpAddr; 2], protocol: u8, payload: &[u8]) 
     let addresses = ips.map(octets).concat();
     let (ethertype, header) = if ips[0].is_ipv6() {
         let [high, low] = (payload.len() as u16).to_be_bytes();
-        (ethertype::IPV6, [&[0x60, 0, 0, 0, high, low, protocol, TTL], &addresses[..]].concat())
+        (ethertype::IPV6, [&[0x60, 0, 0, 0, high, low, protocol, PROBE_TTL], &addresses[..]].concat())
     } else {
         let [high, low] = (payload.len() as u16 + 20).to_be_bytes();
-        let mut header = [&[0x45, 0, high, low, 0, 0, 0x40, 0, TTL, protocol, 0, 0], &addresses[..]].concat();
+        let mut header =
+            [&[0x45, 0, high, low, 0, 0, 0x40, 0, PROBE_TTL, protocol, 0, 0], &addresses[..]].concat();
         let sum = checksum(&header);
         header[10..12].copy_from_slice(&sum);
         (ethertype::IPV4, header)

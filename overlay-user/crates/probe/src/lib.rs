@@ -131,6 +131,21 @@ impl Probes {
         lock(&self.0.direct).set(samples);
     }
 
+    /// Sets the addresses of the local endpoints, which direct probes may use.
+    pub fn set_direct_sources(&self, sources: BTreeSet<IpAddr>) {
+        lock(&self.0.direct).sources = sources;
+    }
+
+    /// Probes the paths with packets like these directly routed frames, each given with its VNI.
+    pub fn imitate<'f>(&self, frames: impl Iterator<Item = (u32, &'f [u8])>) {
+        lock(&self.0.direct).add_samples(frames, monotonic());
+    }
+
+    /// Describes a container's packet that a direct path to this VTEP drops.
+    pub fn dropped_directly(&self, vtep: IpAddr) -> Option<String> {
+        lock(&self.0.direct).dropped(vtep).map(ToString::to_string)
+    }
+
     /// The paths that are routed directly now.
     pub fn direct_deadlines(&self) -> Deadlines {
         lock(&self.0.direct).deadlines(monotonic())

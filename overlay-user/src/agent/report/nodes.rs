@@ -41,7 +41,13 @@ pub(in crate::agent) fn nodes(
         let node = cluster.and_then(|cluster| cluster.nodes.get(&info.name));
         if let Some(node) = node.filter(|node| node.name != state.node_name()) {
             let translation = is_translated.then(|| state.translation_to(node, translated));
-            let (routing, reason) = combine(direct_routing(state, node, &obstacles), translation);
+            let (direct, obstacle) = direct_routing(state, node, &obstacles);
+            let dropped = state.direct_hop(node).ok().and_then(|(vtep, ..)| probes.dropped_directly(vtep));
+            let obstacle = match dropped {
+                Some(packet) => Some(format!("the path drops {packet}")),
+                None => obstacle.map(|obstacle| obstacle.to_string()),
+            };
+            let (routing, reason) = combine(direct, obstacle, translation);
             (info.routing, info.routing_reason) = (Some(routing), reason);
         }
         info.endpoints = counts.get(info.name.as_str()).copied().unwrap_or_default();
@@ -53,10 +59,10 @@ pub(in crate::agent) fn nodes(
 
 /// The fastest way in which packets reach a node, and the reasons against faster ones.
 fn combine(
-    (direct, obstacle): (NodeRouting, Option<Obstacle>),
+    direct: NodeRouting,
+    obstacle: Option<String>,
     translation: Option<Result<(), String>>,
 ) -> (NodeRouting, Option<String>) {
-    let obstacle = obstacle.map(|obstacle| obstacle.to_string());
     match (direct, translation) {
         (NodeRouting::Vxlan, Some(Ok(()))) => (NodeRouting::Translated, obstacle),
         (NodeRouting::Vxlan, Some(Err(reason))) => match obstacle.filter(|obstacle| *obstacle != reason) {

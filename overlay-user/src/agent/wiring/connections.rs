@@ -32,8 +32,9 @@ impl Agent {
             self.update(Update::Node).await;
         }
         let bpf = self.reconciler.datapath.bpf_mut()?;
+        let vxlan_rtt = |vtep| self.underlay.probes().quality(vtep).rtt;
         if self.state.cluster().is_some()
-            && let Some(result) = bpf.sweep_translations(|| self.state.has_translated())
+            && let Some(result) = bpf.maintain_translation(|| self.state.has_translated(), vxlan_rtt)
             && !matches!(result, Err(DatapathError::Loading))
         {
             self.health.set(ProblemCode::Translation, result.err().map(|error| error.to_string()));

@@ -6,6 +6,7 @@ use std::{
 };
 
 use overlay_bpf::PacketEvent;
+use overlay_common::map::Event;
 use overlay_host::firewall::DroppedPacket;
 use overlay_model::cluster::EndpointId;
 use rustix::time::{ClockId, clock_gettime};
@@ -18,7 +19,16 @@ impl Agent {
     pub(in crate::agent) fn add_events(&mut self, events: &[PacketEvent]) -> Duration {
         let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let (start, table) = (cpu_time(), self.reconciler.datapath.connections());
-        self.flows.add(events, &self.state, self.reconciler.installed(), table.as_ref());
+        let (samples, events): (Vec<_>, Vec<_>) =
+            events.iter().partition(|found| found.header.event.has(Event::DIRECT));
+        if !samples.is_empty() {
+            self.underlay
+                .probes()
+                .imitate(samples.iter().map(|sample| (sample.header.vni, &sample.frame[..])));
+        }
+        if !events.is_empty() {
+            self.flows.add(&events, &self.state, self.reconciler.installed(), table.as_ref());
+        }
         cpu_time().saturating_sub(start)
     }
 

@@ -73,8 +73,10 @@ impl Connection {
                 TCP => flags & ACK != 0 && flags & SYN == 0,
                 protocol => matches!(protocol, UDP | SCTP),
             };
+            let may_be_subscription =
+                self.key.protocol == UDP && ![self.key.own.port, self.key.peer.port].contains(&53);
             self.handshake = match (self.handshake, side) {
-                (_, SERVER) if self.is_picked_up => Handshake::Complete,
+                (_, SERVER) if self.is_picked_up || may_be_subscription => Handshake::Complete,
                 (Handshake::Unanswered, SERVER) => Handshake::Answered,
                 (Handshake::Answered, CLIENT) if confirms => Handshake::Complete,
                 (handshake, _) => handshake,

@@ -7,6 +7,9 @@ use super::{
     packet::{FRAGMENT, ICMP, ICMPV6, Key, SCTP, TCP, UDP},
 };
 
+/// Each segment has the number that its peer has acknowledged, so every FIN and RST counts.
+pub(crate) const TCP_NUMBERS: [u8; 8] = [0xff, 0xff, 0xff, 0, 0xff, 0xff, 0xff, 0];
+
 /// A packet that serializes with correct lengths and checksums.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
@@ -86,7 +89,7 @@ pub(crate) fn payload(key: &Key, is_sent: bool, flags: u8, numbers: u64, data: u
     let mut out = [from.port.to_be_bytes(), to.port.to_be_bytes()].concat();
     match key.protocol {
         TCP => {
-            out.extend(numbers.to_be_bytes());
+            out.extend(TCP_NUMBERS);
             out.extend([0x50, flags, 0x10, 0, 0, 0, 0, 0]);
         }
         UDP => {

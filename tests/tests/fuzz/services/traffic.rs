@@ -12,7 +12,7 @@ use overlay_lab::{
 
 use super::{
     connection::SERVER,
-    draft::{Draft, payload},
+    draft::{Draft, TCP_NUMBERS, payload},
     fixture::{ENDPOINTS, LOCAL, REMOTE, ROUTER, ip_like},
     model::{Model, own_mac},
     packet::{ACK, End, FIN, FlowInfo, ICMP, ICMPV6, Key, PSH, Packet, RST, SCTP, SYN, TCP, UDP},
@@ -264,7 +264,11 @@ fn mutated(random: &mut Random, frame: Vec<u8>, is_allowed: impl Fn(&[u8]) -> bo
             }
         }
     }
-    if is_allowed(&other) { other } else { frame }
+    let has_other_numbers = Packet::read(&other).is_some_and(|packet| {
+        packet.ip.protocol == TCP
+            && other.get(packet.ip.next + 4..packet.ip.next + 12).is_some_and(|bytes| bytes != TCP_NUMBERS)
+    });
+    if is_allowed(&other) && !has_other_numbers { other } else { frame }
 }
 
 /// Whether a host could send this frame: it sends no SYN on a tuple for which it is already the server.

@@ -5,7 +5,11 @@ mod history;
 mod netfilter;
 mod world;
 
-use std::{thread, time::Duration};
+use std::{
+    ops::Range,
+    thread,
+    time::{Duration, Instant},
+};
 
 use overlay_lab::{figure, first_seed, full, wait_for};
 use overlay_tests::{
@@ -14,7 +18,7 @@ use overlay_tests::{
 };
 
 use self::{
-    history::{History, STEPS},
+    history::{FLOOD_STEP, History, STEPS},
     netfilter::Netfilter,
     world::World,
 };
@@ -52,23 +56,18 @@ fn what_survives_nf_conntrack_survives_our_table() {
     site.start();
     let first = first_seed();
     let count = if full() { 2000 } else { BATCH };
-    let (mut survivors, mut intended, mut unexplained) = (0, 0, Vec::new());
+    let (mut survivors, mut unexplained) = (0, Vec::new());
     for start in (first..first + count).step_by(BATCH as usize) {
         let histories: Vec<History> = (start..start + BATCH).map(History::of).collect();
         let [ours, theirs] = run(&mut site, &histories);
         for ((history, ours), theirs) in histories.iter().zip(ours).zip(theirs) {
             survivors += u64::from(theirs.iter().flatten().any(|step| *step == STEPS));
-            if (0..2).all(|end| ours[end].is_superset(&theirs[end])) {
-                continue;
-            }
-            if history.has_stray_close() {
-                intended += 1;
-            } else {
+            if !(0..2).all(|end| ours[end].is_superset(&theirs[end])) {
                 unexplained.push(format!("{history:?}: received {ours:?}, with nf_conntrack {theirs:?}"));
             }
         }
     }
-    let summary = format!("{count}, of which {survivors} survive it and {intended} differ as intended");
+    let summary = format!("{count}, of which {survivors} survive it");
     figure("connections", "histories compared with nf_conntrack", summary);
     assert!(unexplained.is_empty(), "{} differences:\n{}", unexplained.len(), unexplained.join("\n"));
     assert!((count / 2..count).contains(&survivors), "the control: {survivors} survive nf_conntrack");
@@ -85,21 +84,26 @@ fn run(site: &mut ServiceLab, histories: &[History]) -> [Vec<world::Received>; 2
     netfilter.remove_backend();
     site.set_backends(&["d"]);
     apply(&mut site.lab, POLICIES.to_owned());
+    // A busy neighbour evicts every entry that can be evicted.
+    let neighbour = container(&site.lab, "b").netns.bind_udp("0.0.0.0:0").expect("bound");
+    let flood = |ports: Range<u16>| {
+        ports.for_each(|port| _ = neighbour.send_to(b"x", (v4(history::TCP_VIP), port)).expect("sent"));
+    };
     for step in 0..STEPS {
         for world in &mut worlds {
             world.step(step);
         }
-        thread::sleep(STEP_TIME);
+        let start = Instant::now();
+        if step == FLOOD_STEP {
+            flood(20_000..60_000);
+        }
+        thread::sleep(STEP_TIME.saturating_sub(start.elapsed()));
     }
     for world in &mut worlds {
         world.lose(STEPS);
     }
-    // A busy neighbour evicts every entry that can be evicted.
-    let neighbour = container(&site.lab, "b").netns.bind_udp("0.0.0.0:0").expect("bound");
     thread::sleep(PAUSE);
-    for port in 1000..20_000 {
-        neighbour.send_to(b"x", (v4(history::TCP_VIP), port)).expect("sent");
-    }
+    flood(1000..20_000);
     for world in &mut worlds {
         world.step(STEPS);
     }

@@ -99,7 +99,7 @@ pub(super) fn states_are_listed(site: &mut ServiceLab) {
     flow.send(b"?").expect("sent");
     wait_for_state(host, udp_source, Some("new"));
     servers.exchange(&flow, 8).expect("a reply");
-    wait_for_state(host, udp_source, Some("replied"));
+    wait_for_state(host, udp_source, Some("established"));
 
     let rule =
         "add table inet mute; add chain inet mute in { type filter hook input priority 0; policy drop; }";

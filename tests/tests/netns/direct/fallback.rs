@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_lab::{Lab, Load, direct, figure, hang_timeout, over_v4, wait_for};
+use overlay_lab::{Lab, Load, Receive as _, direct, figure, hang_timeout, over_v4, wait_for};
 use overlay_tests::support::{SUBNETS, addresses, container, forwarded};
 
 use super::{lab, wait_direct};
@@ -72,6 +72,35 @@ fn connections_survive_a_filter_on_container_addresses() {
     direct::wait_mode(&lab.hosts[0], "h2", "mixed", "the path drops").expect("returned for IPv4");
     for pair in &mut connections {
         longest_stall(pair, Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_filter_on_one_port_or_protocol_means_vxlan_with_a_reason() {
+    let lab = lab("dirport", over_v4, |_| {});
+    let (client, server) = (&container(&lab, "a").netns, &container(&lab, "b").netns);
+    let (sender, receiver) =
+        (client.bind_udp("[::]:0").expect("bound"), server.bind_udp("[::]:514").expect("bound"));
+    receiver.set_read_timeout(Some(Duration::from_millis(100))).expect("set");
+    let connects =
+        || connections(&lab).iter_mut().all(|pair| !longest_stall(pair, Duration::from_millis(10)).is_zero());
+    let logs =
+        || sender.send_to(b"x", (addresses(2)[1], 514)).and_then(|_| receiver.receive(&mut [0])).is_ok();
+    let pings = || client.ping(addresses(2)[0]);
+    let cases = [
+        ("tcp dport 7000", &connects as &dyn Fn() -> bool, 0, "vxlan", "to 10.1.0.2:7000"),
+        ("udp dport 514", &logs, 0, "mixed", "to [fd00:1::2]:514"),
+        ("icmp type echo-reply", &pings, 1, "mixed", "the path drops ICMP type 0 from 10.1.0.2"),
+    ];
+    for (rule, works, host, mode, reason) in cases {
+        filter(&lab, &[rule.to_owned()]);
+        wait_for(rule, Duration::from_secs(10), works);
+        direct::wait_mode(&lab.hosts[host], &lab.hosts[1 - host].name, mode, reason).expect(rule);
+        filter(&lab, &[]);
+        wait_direct(&lab);
+    }
+    while let Ok(length) = receiver.receive(&mut [0; 100]) {
+        assert_eq!(length, 1, "no probe reaches the container");
     }
 }
 

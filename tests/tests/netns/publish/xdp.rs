@@ -1,5 +1,7 @@
 //! Published ports with `node.xdp_load_balancing` or `node.tc_load_balancing` on the first node.
 
+mod local;
+
 use std::{
     io::ErrorKind,
     net::{IpAddr, TcpStream, UdpSocket},
@@ -24,6 +26,7 @@ enum Mode {
     Xdp,
     Balancing,
     TcBalancing,
+    LocalBalancing,
 }
 
 impl WebService {
@@ -41,12 +44,17 @@ impl WebService {
         let host = &mut self.lab.hosts[0];
         host.stop_agent().expect("stopped");
         match mode {
-            Mode::Tc | Mode::TcBalancing => host.set_node("underlay_mode", "tc").expect("set"),
+            Mode::Tc | Mode::TcBalancing | Mode::LocalBalancing => {
+                host.set_node("underlay_mode", "tc").expect("set")
+            }
             Mode::Xdp | Mode::Balancing => host.set_xdp(mode == Mode::Balancing).expect("set"),
         }
         host.set_tc_balancing(mode == Mode::TcBalancing).expect("set");
+        if mode == Mode::LocalBalancing {
+            host.set_node("tc_load_balancing", "all").expect("set");
+        }
         host.start_agent().expect("started");
-        if mode == Mode::TcBalancing {
+        if matches!(mode, Mode::TcBalancing | Mode::LocalBalancing) {
             wait_switched(&self.lab.hosts[..1], 1).expect("the full programs");
         }
         wait_for(&format!("{mode:?}"), CONVERGE_TIMEOUT, || {
@@ -251,7 +259,8 @@ fn flows_keep_their_backend_on_every_path() {
 
 /// A client behind a router on the underlay. The router's link to it has an MTU of 1300, but its own has 1500.
 fn routed_client(web: &WebService) -> (Netns, [IpAddr; 2]) {
-    let (far, router) = (Netns::new("ovt-pubxdppaths-far").expect("a namespace"), &web.outside);
+    let (far, router) =
+        (Netns::new(&format!("{}-far", web.outside.name())).expect("a namespace"), &web.outside);
     router.ip(&format!("link add far type veth peer name eth0 netns {}", far.name())).expect("created");
     let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
     let families = [("198.51.100.", 24, "-4"), ("2001:db8::", 64, "-6")];

@@ -1,5 +1,7 @@
 //! A router between the hosts that filters like a cloud's: by source address, and with strict connection tracking.
 
+use std::{thread, time::Duration};
+
 use overlay_lab::{Lab, Netns, Underlay, add_address, over_v4, over_v6};
 
 /// The router's host number.
@@ -60,9 +62,44 @@ pub(super) fn set_fault(router: &Netns, rule: &str) {
 }
 
 /// The packets that connection tracking has dropped.
-pub(super) fn invalid_packets(router: &Netns) -> String {
-    let listing = router.run(&["nft", "list counter inet cloud invalid"]).expect("listed");
-    listing.split_whitespace().skip_while(|word| *word != "packets").nth(1).expect("a count").to_owned()
+pub(super) fn invalid_packets(router: &Netns) -> u64 {
+    counts(router, "counter inet cloud invalid", "packets")[0]
+}
+
+/// The `packets` or `bytes` of each counter in an object.
+fn counts(router: &Netns, object: &str, unit: &str) -> Vec<u64> {
+    let listing = router.run(&["nft", &format!("list {object}")]).expect("listed");
+    let words: Vec<&str> = listing.split_whitespace().collect();
+    words.windows(2).filter(|pair| pair[0] == unit).map(|pair| pair[1].parse().expect("a count")).collect()
+}
+
+fn set_counters(router: &Netns, matches: impl Iterator<Item = String>) {
+    let rules: String = matches.map(|rule| rule + " counter; ").collect();
+    let table =
+        format!("table ip count {{ chain forward {{ type filter hook forward priority -1; {rules}}}; }}");
+    router.run(&["nft", &format!("add table ip count; delete table ip count; {table}")]).expect("added");
+}
+
+/// For the first DSCPs from 1, the percentage of their bytes that host connections carry in a period.
+pub(super) fn translated_percents(router: &Netns, dscps: usize, period: Duration) -> Vec<u64> {
+    let rules =
+        |dscp| ["tcp sport", "tcp dport", "udp dport"].map(|port| format!("ip dscp {dscp} {port} 4789"));
+    set_counters(router, (1..=dscps).flat_map(rules));
+    thread::sleep(period);
+    let bytes = counts(router, "table ip count", "bytes");
+    bytes.chunks(3).map(|own| 100 * (own[0] + own[1]) / own.iter().sum::<u64>().max(1)).collect()
+}
+
+/// Starts to count the RSTs whose `REASON` is a failure.
+pub(super) fn count_failures(router: &Netns) {
+    set_counters(
+        router,
+        ["tcp flags & rst == rst @th,160,32 0xfd086f76 @th,200,8 != 0".to_owned()].into_iter(),
+    );
+}
+
+pub(super) fn failures(router: &Netns) -> u64 {
+    counts(router, "table ip count", "packets")[0]
 }
 
 /// Whether the firewall has an established connection from this port, which it would keep for days.

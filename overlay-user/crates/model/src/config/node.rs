@@ -49,6 +49,8 @@ pub struct NodeSection {
     pub xdp_load_balancing: bool,
     /// Likewise for TC.
     pub tc_load_balancing: bool,
+    /// Whether that key is `"all"`, which includes local backends.
+    pub balances_local: bool,
     /// The device type for endpoints.
     pub endpoints: EndpointDevice,
 }
@@ -155,6 +157,7 @@ pub(super) fn read(
         (Some(_), None) => None,
     };
     let underlay_mode = get("underlay_mode").map_or(Ok(UnderlayMode::Auto), |value| read_mode(&value))?;
+    let balances_local = get("tc_load_balancing").is_some_and(|value| matches!(value.string(), Ok("all")));
     Ok(NodeSection {
         name,
         named_by_host: get("name").is_none(),
@@ -166,7 +169,9 @@ pub(super) fn read(
         underlay_mode,
         xdp_load_balancing: get("xdp_load_balancing")
             .map_or(Ok(false), |value| read_balancing(&value, underlay_mode))?,
-        tc_load_balancing: get("tc_load_balancing").map_or(Ok(false), |value| value.boolean())?,
+        tc_load_balancing: balances_local
+            || get("tc_load_balancing").map_or(Ok(false), |value| read_tc_balancing(&value))?,
+        balances_local,
         endpoints: get("endpoints").map_or(Ok(EndpointDevice::Auto), |value| read_endpoints(&value))?,
     })
 }
@@ -192,6 +197,12 @@ fn read_public(
     check_public_address(ip, vteps.unwrap_or_else(|| ip.into()))
         .map_err(|error| value.error(&error.to_string()))?;
     Ok(PublicAddress::Address(ip))
+}
+
+fn read_tc_balancing(value: &Value<'_>) -> Result<bool, DocumentError> {
+    value
+        .boolean()
+        .map_err(|_| value.error("this value is unknown; write true or false without quotes, or \"all\""))
 }
 
 fn read_balancing(value: &Value<'_>, mode: UnderlayMode) -> Result<bool, DocumentError> {

@@ -338,6 +338,18 @@ fn the_manual_has_every_key_of_overlay_toml_and_no_other() {
 }
 
 #[test]
+fn only_all_balances_local_backends() {
+    let parse =
+        |value| Config::parse(&format!("[node]\nunderlay = 'eth0'\ntc_load_balancing = {value}"), "h1");
+    let flags =
+        |value| parse(value).map(|config| [config.node.tc_load_balancing, config.node.balances_local]).ok();
+    assert_eq!(
+        ["false", "true", "'all'", "'true'"].map(flags),
+        [Some([false; 2]), Some([true, false]), Some([true; 2]), None]
+    );
+}
+
+#[test]
 fn the_manual_has_every_key_of_cluster_toml_and_no_other() {
     let text = overlay_manual::section(&overlay_manual::page("docs/config.md"), "## cluster.toml");
     let example = examples(&text)[0];

@@ -108,6 +108,7 @@ pub struct State {
     /// The ports that XDP balances, and whether TC does.
     xdp_ports: PublishedPorts,
     balances_in_tc: bool,
+    balances_local: bool,
     /// See `Node::taken_ports`; only some engines announce them.
     taken_ports: Vec<NodePort>,
     source_error: Option<SourceError>,
@@ -155,6 +156,7 @@ impl State {
             is_recording: false,
             xdp_ports: PublishedPorts::new(),
             balances_in_tc: false,
+            balances_local: false,
             id: NodeId::NONE,
             taken_ports: Vec::new(),
             source_error: None,

@@ -154,3 +154,29 @@ fn a_stateful_firewall_ends_direct_routing_once_both_nodes_know_of_it() {
     assert_eq!(simulation.obstacle(), Some(Obstacle::StatefulFirewall));
     assert!(simulation.until(1, |_| true).is_some());
 }
+
+#[test]
+fn a_filter_on_one_port_means_vxlan_until_it_is_gone() {
+    let frame = |port: u8| {
+        let ip = [0x45, 0, 0, 24, 0, 0, 0, 0, 64, 6, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
+        [&[0; 12][..], &[8, 0], &ip, &[200, 0, 0, port]].concat()
+    };
+    let passes = |kind| !matches!(kind, Kind::Imitation(headers) if headers.transport[3] == 25);
+    for (answer, port, is_filtered) in
+        [(Answer::Yes, 25, true), (Answer::Yes, 80, false), (Answer::YesThroughFirewalls, 25, false)]
+    {
+        let mut simulation = Simulation { answer, ..Simulation::new(1) };
+        simulation.until(1, passes);
+        let frame = frame(port);
+        simulation
+            .paths
+            .add_samples((0..=frame.len()).map(|len| (Vni::FIRST.get(), &frame[..len])), simulation.now);
+        assert_eq!(simulation.until(0, passes), is_filtered.then_some(7 * TICK), "{answer:?}, {port}");
+        if is_filtered {
+            assert_eq!(simulation.until(1, passes), None);
+            let dropped = simulation.paths.dropped([10, 0, 0, 0].into()).map(ToString::to_string);
+            assert_eq!(dropped.as_deref(), Some("TCP from 10.0.0.1:51200 to 10.0.0.2:25"));
+            assert!(simulation.until(1, |_| true).is_some_and(|time| time <= RETRY_INTERVAL));
+        }
+    }
+}

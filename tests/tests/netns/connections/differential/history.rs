@@ -5,6 +5,8 @@ use overlay_lab::Random;
 
 /// The number of steps before the last pause. One end sends once more after it.
 pub(super) const STEPS: u8 = 20;
+/// After this step a neighbour floods the table. Every UDP flow has a reply by then.
+pub(super) const FLOOD_STEP: u8 = 2;
 /// The endpoint numbers of the client, the server and its VIPs.
 pub(super) const CLIENT: u8 = 1;
 pub(super) const SERVER: u8 = 3;
@@ -24,6 +26,8 @@ pub(super) enum Action {
     Repeat(usize),
     /// Sends a segment with these flags far outside the window.
     Stray(u8),
+    /// Sends a RST 1 MiB ahead.
+    NearReset,
     Shutdown,
     /// Receives nothing any more.
     Vanish,
@@ -51,14 +55,15 @@ impl History {
         } else {
             UDP_VIP
         };
-        let mut actions = Vec::from_iter((!is_tcp).then_some((0, 0, Action::Send)));
-        let mut step = 1 + below(2);
+        let mut actions = if is_tcp { Vec::new() } else { vec![(0, 0, Action::Send), (1, 1, Action::Send)] };
+        let mut step = actions.len().max(1) as u8 + below(2);
         while step < STEPS {
             let action = match below(if is_tcp { 40 } else { 1 }) {
                 0..12 => Action::Send,
                 12..17 => Action::SendLost,
                 17..22 => Action::SendUnacknowledged,
-                22..32 => Action::Repeat(below(8).into()),
+                22..31 => Action::Repeat(below(8).into()),
+                31 => Action::NearReset,
                 32..37 => Action::Stray([ACK, PSH | ACK, SYN, FIN | ACK, RST][usize::from(below(5))]),
                 37..39 => Action::Shutdown,
                 _ => Action::Vanish,
@@ -81,14 +86,5 @@ impl History {
             let lossy = if end == receiver { Action::SendUnacknowledged } else { Action::SendLost };
             step == now && action == lossy || step <= now && end == receiver && action == Action::Vanish
         })
-    }
-
-    /// The intended difference: the programs check no sequence numbers.
-    pub(super) fn has_stray_close(&self) -> bool {
-        self.to == TCP_VIP
-            && self
-                .actions
-                .iter()
-                .any(|(.., action)| matches!(action, Action::Stray(flags) if flags & (FIN | RST) != 0))
     }
 }

@@ -104,12 +104,8 @@ impl<'h> World<'h> {
                     }
                     Action::Shutdown => _ = net::shutdown(socket, Shutdown::Write),
                     Action::Repeat(index) => side.inject(sent()[index.min(sent().len() - 1)].clone()),
-                    Action::Stray(flags) => {
-                        let mut frame = sent().last().expect("a handshake").clone();
-                        (frame[TCP + 4], frame[TCP + tcp::FLAGS]) =
-                            (frame[TCP + 4].wrapping_add(0xc0), flags);
-                        side.inject(frame);
-                    }
+                    Action::Stray(flags) => side.inject(moved(sent(), 0xc0 << 24, flags)),
+                    Action::NearReset => side.inject(moved(sent(), 1 << 20, tcp::RST)),
                     Action::Vanish => {}
                 }
             }
@@ -128,6 +124,15 @@ impl<'h> World<'h> {
         };
         self.connections.iter().map(|(_, sockets)| sockets.each_ref().map(read)).collect()
     }
+}
+
+/// The last of some segments, with a later sequence number and other flags.
+fn moved(sent: &[Vec<u8>], distance: u32, flags: u8) -> Vec<u8> {
+    let mut frame = sent.last().expect("a handshake").clone();
+    let seq = frame[TCP + 4..].first_chunk_mut().expect("a header");
+    *seq = u32::from_be_bytes(*seq).wrapping_add(distance).to_be_bytes();
+    frame[TCP + tcp::FLAGS] = flags;
+    frame
 }
 
 impl Side {

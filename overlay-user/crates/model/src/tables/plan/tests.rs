@@ -91,6 +91,7 @@ fn node() -> impl Strategy<Value = NodeEntry> {
         shared_vni: false,
         direct: false,
         balances: false,
+        balances_local: false,
         uplinks: [].into(),
     })
 }

@@ -149,6 +149,7 @@ impl State {
                 .any(|network| underlay.foreign_vnis.contains_key(&network.vni)),
             direct: false,
             balances: self.balances_in_tc,
+            balances_local: self.balances_local,
             uplinks: uplinks.into_iter().take(MAX_UPLINKS).collect(),
         };
         let nic_hooks = |(ifindex, framing): (&Ifindex, &Framing)| {
@@ -221,6 +222,7 @@ fn net(network: &Network, underlay: &Underlay) -> Net {
         wireguard: underlay.wireguard.active.filter(|_| network.encrypted),
         shared_vni: underlay.foreign_vnis.contains_key(&network.vni),
         direct: false,
+        translated: network.is_translated(),
         subnet,
         gateway_v4: gateways().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         gateway_v6: gateways().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),

@@ -156,6 +156,13 @@ impl State {
         Ok((vtep, next_hop, next_hop.node_mac(vtep)?))
     }
 
+    /// The addresses of the local endpoints in directly routed networks.
+    pub fn direct_sources(&self) -> BTreeSet<IpAddr> {
+        let ids = self.ports.keys().filter(|id| self.is_direct(id.network()));
+        let endpoints = ids.filter_map(|id| self.cluster()?.endpoints.get(id));
+        endpoints.flat_map(|endpoint| endpoint.ips.iter().copied()).collect()
+    }
+
     /// The paths to probe: those with an endpoint at each end.
     pub fn direct_paths(&self) -> BTreeMap<DirectPath, SamplePacket> {
         let (Some(cluster), Some(underlay), true) = (self.cluster(), self.underlay(), self.has_direct())

@@ -26,6 +26,12 @@ impl State {
         Self { balances_in_tc, ..self }
     }
 
+    /// Sets whether that is `"all"`.
+    #[must_use]
+    pub fn with_local_balancing(self, balances_local: bool) -> Self {
+        Self { balances_local, ..self }
+    }
+
     /// Sets the ports that XDP or TC balances, and returns whether they changed.
     pub fn set_xdp_ports(&mut self, mut ports: PublishedPorts) -> bool {
         // The host's addresses come from the underlay.

@@ -28,7 +28,7 @@ impl State {
         Err(match ending.ok_or("no bulk TCP flow yet")? {
             Ending::Finished => return Ok(()),
             Ending::Comparing => {
-                "a flow slowed down or lost packets, and returned to VXLAN for a comparison".to_owned()
+                "the path delays or loses packets, and flows try VXLAN for a comparison".to_owned()
             }
             Ending::NotAccepted => "the node does not accept translation".to_owned(),
             Ending::Blocked => format!("the path drops TCP port {port}"),
