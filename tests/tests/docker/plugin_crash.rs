@@ -31,6 +31,8 @@ fn a_network_that_the_driver_has_lost_is_named_until_its_containers_stop() -> Re
     lab.network_create(NET, &["--attachable"])?;
     start("first")?;
     wait_named(worker, false)?;
+    // A running plugin would write its state again when it learns more about the container.
+    worker.run(&["kill", "-STOP", &process(worker, PLUGIN)?])?;
     for name in ["docker.json", "docker.json.bak"] {
         std::fs::write(worker.path(format!("/var/lib/overlay/{name}")), "")?;
     }
