@@ -5,7 +5,7 @@ mod limits;
 use std::collections::BTreeSet;
 
 use overlay_common::DropReason;
-use overlay_manual::{check_generated, pages, root};
+use overlay_manual::{check_generated, first_block, page, pages, root};
 
 /// The text without its code blocks.
 fn prose(text: &str) -> String {
@@ -59,6 +59,16 @@ fn every_link_resolves_and_every_page_is_linked() {
     }
     let orphans: Vec<_> = pages.keys().filter(|page| !linked.contains(*page)).collect();
     assert!(orphans.is_empty(), "no page links to {orphans:?}");
+}
+
+/// The tier `release` runs those of the README.
+#[test]
+fn the_install_pages_start_with_the_commands_of_the_readme() {
+    let words = |text: String| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let readme = words(page("README.md"));
+    for name in ["docs/swarm.md", "docs/kubernetes.md", "docs/hosts.md"] {
+        assert!(readme.contains(&format!("```sh {}", words(first_block(name, "sh")))), "{name}");
+    }
 }
 
 #[test]

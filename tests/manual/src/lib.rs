@@ -46,6 +46,14 @@ pub fn blocks<const N: usize>(text: &str) -> [String; N] {
     all.try_into().unwrap_or_else(|all: Vec<String>| panic!("there are {} code blocks, not {N}", all.len()))
 }
 
+/// The first code block of a page in a language, such as `sh`.
+pub fn first_block(page_name: &str, language: &str) -> String {
+    let text = page(page_name);
+    let rest = text.split(&format!("```{language}\n")).nth(1);
+    let block = rest.and_then(|rest| rest.split("```").next());
+    block.unwrap_or_else(|| panic!("{page_name} has no block in {language}")).to_owned()
+}
+
 /// The hosts, out of two, on which a line of a code block runs, going by its comment.
 pub fn hosts_of(line: &str) -> &'static [usize] {
     match line.split_once("# on ").and_then(|(_, place)| place.split(" host").next()) {

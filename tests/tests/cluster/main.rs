@@ -18,6 +18,7 @@ mod host_ports;
 mod hostile;
 mod join;
 mod killed;
+mod manual;
 mod names;
 mod neighbors;
 mod node_ports;

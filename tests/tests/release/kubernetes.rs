@@ -41,6 +41,8 @@ fn the_readme_installs() -> Result<()> {
     let (web, clients) = (lab.ready("web", 2)?, lab.ready("client", 2)?);
     clients[0].tcp(web[1].at(80)[0])?;
     figure("kubernetes", "seconds from nothing to a request between two nodes", start.elapsed().as_secs());
+    let shown = lab.sh(&overlay_manual::first_block("docs/kubernetes-network.md", "sh"))?;
+    ensure!(shown.contains("BACKEND"), "{shown}");
     Ok(())
 }
 
