@@ -102,7 +102,10 @@ impl Side {
                 service["ports"] = json!([format!("{address}{}:80", self.port(index))]);
             }
             if self == Self::Ours {
-                service["dns"] = self.address(joined[0], 1).into();
+                // Our server prefers the network in which it is asked, and Docker's one that is not internal.
+                let is_internal =
+                    |network: &&usize| file["networks"][NETWORKS[**network]]["internal"] == true;
+                service["dns"] = self.address(*joined.iter().min_by_key(is_internal).expect("one"), 1).into();
             }
             file["services"][name] = service;
         }
@@ -173,7 +176,7 @@ fn a_project_behaves_as_on_dockers_bridge() -> Result<()> {
     if !is_ours("plain::bridge::a_project_behaves_as_on_dockers_bridge") {
         return Ok(());
     }
-    let (site, mut responses) = (ComposeLab::up("bridge")?, 0);
+    let (site, mut responses) = (ComposeLab::up("bridged")?, 0);
     for seed in (first_seed()..).take(if full() { 10 } else { 2 }) {
         for engine in &site.hosts.lab.engines {
             let dir = engine.path("/run/work");
