@@ -10,7 +10,7 @@ use overlay_lab::{
 };
 
 use crate::{
-    cli::is_ours,
+    cli::{is_ours, status_field, wait_reported},
     egress::allow,
     scenario::{NET, swarm},
 };
@@ -53,5 +53,7 @@ fn dockerd_forwards_queries_unless_the_service_names_a_denied_resolver() -> Resu
         Ok(())
     })?;
     ensure!(!seen.contains("remedy"), "{seen:?}");
+    wait_reported(other, "notes", &["labelled", "DNS queries"])?;
+    ensure!(!status_field(other, "notes")?.contains("remedy"));
     Ok(())
 }

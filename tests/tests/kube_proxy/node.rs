@@ -206,6 +206,12 @@ fn health_check_port_is_served_only_while_kube_proxy_is_absent() -> Result<()> {
     wait_for("the port to be served again", CONVERGE_TIMEOUT, || is_healthy("/healthz"));
     sh(node, "iptables-nft -t nat -N KUBE-SERVICES")?;
     wait_for("the port to be released again", CONVERGE_TIMEOUT, || bind(10256).is_ok());
+    let is_noted = || {
+        cluster.lab.hosts[0].status().expect("a status")["notes"].to_string().contains("kube_proxy_stopped")
+    };
+    wait_for("a note on the rules", CONVERGE_TIMEOUT, is_noted);
+    let _health = bind(10256)?;
+    wait_for("no note beside a running kube-proxy", CONVERGE_TIMEOUT, || !is_noted());
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use overlay_util::words::quoted;
 
 use super::{
     engine::{Container, ServiceSpec, Settings},
-    jobs::{is_audited, is_like_rule_label, read_ports, read_rules},
+    jobs::{forwarded_queries, is_audited, is_like_rule_label, read_ports, read_rules},
     requests::ICC,
     snapshot::HostView,
     store::Content,
@@ -156,6 +156,12 @@ pub(super) fn of(container: &Container, place: &Place<'_>) -> (Identity, Vec<Pro
         let rules = PolicyText { deny_from: all.clone(), deny_to: all, audit, ..PolicyText::default() };
         Identity { rules: Some(rules), publish: Vec::new(), ..identity.clone() }
     });
+    let asks_dockerd = container.settings.as_ref().is_some_and(|settings| settings.servers.is_empty());
+    if let Some(rules) =
+        identity.rules.as_ref().filter(|_| asks_dockerd && place.is_primary && place.has_egress)
+    {
+        problems.extend(forwarded_queries(&format!("container {}", quoted(&container.name)), rules));
+    }
     (identity, problems)
 }
 

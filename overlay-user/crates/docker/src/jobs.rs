@@ -18,7 +18,7 @@ mod services;
 use std::sync::Arc;
 
 pub(super) use self::{
-    policy_labels::{is_audited, is_like_rule_label, read_rules},
+    policy_labels::{forwarded_queries, is_audited, is_like_rule_label, read_rules},
     publish::read_ports,
 };
 use super::{

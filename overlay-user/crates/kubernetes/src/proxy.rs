@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::{Json, Router, http::StatusCode, routing::get};
 use overlay_api::monitor;
 use overlay_host::{firewall, host_ports, netlink::sysctl};
+use overlay_model::problem::{Problem, ProblemCode};
 use serde_json::{Value, json};
 use tokio::{
     task::{JoinHandle, spawn_blocking},
@@ -19,14 +20,37 @@ use super::{Kubernetes, announce::now, health_checks::listen, view::View};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// kube-proxy's default metrics port, which also reveals one that uses iptables-legacy.
 const METRICS_PORT: u16 = 10249;
+/// Its default health check port.
+const HEALTH_PORT: u16 = 10256;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KubeProxy {
+    Absent,
+    Running,
+    /// Its rules still translate, and nothing updates them.
+    Stopped,
+}
+
+fn find() -> KubeProxy {
+    if host_ports::has_listener(METRICS_PORT) {
+        KubeProxy::Running
+    } else if !firewall::has_kube_proxy_rules() {
+        KubeProxy::Absent
+    } else if host_ports::has_listener(HEALTH_PORT) {
+        KubeProxy::Running
+    } else {
+        KubeProxy::Stopped
+    }
+}
 
 pub(super) async fn run(engine: Kubernetes, port: Option<u16>) {
     let (mut server, mut is_tuned) = (None::<JoinHandle<()>>, false);
     loop {
         // Closing a netfilter socket waits for any transaction in progress, and kube-proxy's can take seconds.
-        let is_present =
-            spawn_blocking(|| host_ports::has_listener(METRICS_PORT) || firewall::has_kube_proxy_rules());
-        if is_present.await.unwrap_or_default() {
+        let (found, code) =
+            (spawn_blocking(find).await.unwrap_or(KubeProxy::Absent), ProblemCode::KubeProxyStopped);
+        engine.view().stopped_proxy = (found == KubeProxy::Stopped).then(|| Problem::new(code, code.cause()));
+        if matches!(found, KubeProxy::Running | KubeProxy::Stopped) {
             if let Some(server) = server.take() {
                 tracing::info!(port, "kube-proxy runs on this node; releasing its health check port");
                 server.abort();

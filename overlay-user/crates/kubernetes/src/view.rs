@@ -45,6 +45,8 @@ pub(super) struct View {
     enforced: Enforced,
     /// The problem of a local pod that has too many rules.
     pub(super) overflow: Option<Problem>,
+    /// The note on a kube-proxy that has left its rules behind.
+    pub(super) stopped_proxy: Option<Problem>,
     /// Why this node's announcement cannot be written.
     pub(super) announce_error: Option<String>,
     /// The routes that another network plugin may have left in this node's pod CIDR.
@@ -72,6 +74,7 @@ impl View {
             failures: BTreeMap::new(),
             forbidden: BTreeSet::new(),
             enforced: Enforced::default(),
+            stopped_proxy: None,
             announce_error: None,
             overflow: None,
             foreign_routes: Vec::new(),
@@ -172,6 +175,7 @@ impl View {
         left_out
             .into_iter()
             .chain(announce_error)
+            .chain(self.stopped_proxy.clone())
             .chain(self.stranded_pods())
             .chain(self.foreign_device())
             .chain(self.invalid_policies())

@@ -23,6 +23,8 @@ pub(crate) struct ServiceSpec {
     pub(crate) has_host_ports: bool,
     /// Whether it publishes a port through the routing mesh.
     pub(crate) has_mesh_ports: bool,
+    /// Whether it names its own DNS servers.
+    pub(crate) has_resolvers: bool,
 }
 
 /// The engine's `ServiceSpec`.
@@ -49,6 +51,14 @@ struct TaskTemplate {
 #[serde(rename_all = "PascalCase")]
 struct Container {
     labels: Option<Labels>,
+    #[serde(rename = "DNSConfig")]
+    dns: Option<Dns>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Dns {
+    nameservers: Option<Vec<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -97,6 +107,9 @@ impl From<&Spec> for ServiceSpec {
             networks: networks.into_iter().flatten().map(|network| network.target.clone()).collect(),
             has_host_ports: ports().any(|port| port.publish_mode == "host"),
             has_mesh_ports: ports().any(|port| port.publish_mode != "host"),
+            has_resolvers: task
+                .and_then(|task| task.container_spec.as_ref()?.dns.as_ref()?.nameservers.as_ref())
+                .is_some_and(|servers| !servers.is_empty()),
         }
     }
 }

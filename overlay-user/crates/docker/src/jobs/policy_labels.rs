@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use anyhow::Result;
 
 use self::plan::{Plan, Swarm, refusal};
-pub(crate) use self::plan::{is_audited, is_like_rule_label, read_rules};
+pub(crate) use self::plan::{forwarded_queries, is_audited, is_like_rule_label, read_rules};
 use crate::{
     agent::{AgentApi, AgentError},
     driver::Driver,

@@ -128,7 +128,7 @@ problem_codes! {
         "the cluster has policies, and a node runs a version that does not enforce them",
         "upgrade that node; until then its containers are not protected";
     PolicyBypassed, "policy_bypassed", Note,
-        "a Swarm service with ingress rules has ports or networks that those rules do not cover",
+        "the labels of a Swarm service or a container do not cover some of its ports, networks or DNS queries",
         "attach it only to the plugin's networks, one of them with `-o publish`";
     PolicyIncomplete, "policy_incomplete", Degraded,
         "a container that a policy restricts has an interface of another driver or network, on which the policy is not enforced",
@@ -315,4 +315,7 @@ problem_codes! {
     ContainerStopped, "container_stopped", Note,
         "Docker has given up restarting a container of our networks",
         "remove the cause, and run `docker start`";
+    KubeProxyStopped, "kube_proxy_stopped", Note,
+        "the node has kube-proxy's rules, and nothing listens at its ports, so hosts and external clients may get outdated endpoints",
+        "start kube-proxy; if it was removed, run `kube-proxy --cleanup` or reboot the node";
 }

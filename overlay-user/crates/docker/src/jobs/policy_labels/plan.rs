@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::types::{PolicyCreate, PolicyInfo};
 use overlay_model::{
-    cluster::{PUBLISH_LABEL, policy::PolicyText},
+    cluster::{
+        PUBLISH_LABEL, Protocol,
+        policy::{Peer, PolicyText, Ports, Rule},
+    },
     problem::{Problem, ProblemCode},
 };
 use overlay_util::words::{list, quoted, suggestion};
@@ -142,6 +145,9 @@ impl<'s> Swarm<'s> {
             let fix = "attach it only to the plugin's networks, one with -o egress or all with --internal";
             problems.push(refusal(name, effect, &why).with_fix(fix));
         }
+        if has_egress && !service.has_resolvers {
+            problems.extend(forwarded_queries(&format!("Docker service {}", quoted(name)), text));
+        }
         let host_ports =
             (service.has_host_ports && !has_egress).then(|| "its ports with mode=host".to_owned());
         let entries: Vec<String> = mesh.into_iter().chain(host_ports).chain(foreign()).collect();
@@ -155,6 +161,23 @@ impl<'s> Swarm<'s> {
         }
         problems
     }
+}
+
+/// Reports rules that deny DNS to an `owner` without its own resolvers. dockerd forwards its queries from the host.
+pub(crate) fn forwarded_queries(owner: &str, text: &PolicyText) -> Option<Problem> {
+    let rules = PolicyText { subjects: "any".to_owned(), ..text.clone() }.parse(None).ok()?.egress;
+    let is_dns = |ports: &Ports| matches!(ports, Ports::Range(Protocol::Udp, range) if range.contains(&53));
+    let covers = |rule: &Rule| {
+        rule.ports.iter().any(is_dns)
+            || rule.ports.is_empty() && matches!(rule.peer, Peer::Any | Peer::Outside)
+    };
+    let is_denied = rules.deny.iter().any(covers) || rules.allow.is_some_and(|all| !all.iter().any(covers));
+    (is_denied && !text.audit).then(|| {
+        let message =
+            format!("the egress rules of {owner} do not cover the DNS queries that dockerd forwards");
+        Problem::new(ProblemCode::PolicyBypassed, message)
+            .with_fix("give it `dns:` with an address that its rules deny, or allow `outside 53/udp`")
+    })
 }
 
 fn audited_isolation(name: &str) -> Problem {
