@@ -45,7 +45,7 @@ impl WebService {
         host.stop_agent().expect("stopped");
         match mode {
             Mode::Tc | Mode::TcBalancing | Mode::LocalBalancing => {
-                host.set_node("underlay_mode", "tc").expect("set")
+                host.set_node("underlay_mode", "tc").expect("set");
             }
             Mode::Xdp | Mode::Balancing => host.set_xdp(mode == Mode::Balancing).expect("set"),
         }
