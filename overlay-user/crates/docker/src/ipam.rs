@@ -284,23 +284,39 @@ impl<A: AgentApi> Driver<A> {
         let pool = id.range.unwrap_or(id.pool);
         match (self.scope(), pool) {
             (Scope::Cluster, _) => {
-                let name = match id.owner.as_str() {
-                    "" => self.network_with(id.pool).await?,
-                    known => known.to_owned(),
+                let leased = self.leased_address(id, container.as_deref()).await;
+                let is_owner = |network: &&Network| {
+                    (id.owner.is_empty() || id.owner == network.create.name)
+                        && network.create.subnets.contains(&id.pool.to_string())
                 };
-                loop {
-                    // A skipped address is not leased again for a while.
-                    let ip =
-                        self.agent().lease(&name, pool, container.as_deref()).await.map_err(driver_error)?;
-                    let is_auxiliary =
-                        |network: &Network| network.create.name == name && network.auxiliary.contains(&ip);
-                    if !self.read(|content| content.networks.values().any(is_auxiliary)) {
-                        return Ok(ip);
-                    }
+                if leased.is_err()
+                    && let Some(network) =
+                        self.read(|content| content.networks.values().find(is_owner).cloned())
+                    && self.restore(&network).await?
+                {
+                    return self.leased_address(id, container.as_deref()).await;
                 }
+                leased
             }
             (Scope::Swarm, IpNet::V4(_)) => self.unallocated_address(id.pool, pool).await,
             (Scope::Swarm, IpNet::V6(pool)) => random_of(pool).map(IpAddr::V6),
+        }
+    }
+
+    async fn leased_address(&self, id: &PoolId, container: Option<&str>) -> Result<IpAddr, DriverError> {
+        let pool = id.range.unwrap_or(id.pool);
+        let name = match id.owner.as_str() {
+            "" => self.network_with(id.pool).await?,
+            known => known.to_owned(),
+        };
+        loop {
+            // A skipped address is not leased again for a while.
+            let ip = self.agent().lease(&name, pool, container).await.map_err(driver_error)?;
+            let is_auxiliary =
+                |network: &Network| network.create.name == name && network.auxiliary.contains(&ip);
+            if !self.read(|content| content.networks.values().any(is_auxiliary)) {
+                return Ok(ip);
+            }
         }
     }
 

@@ -112,8 +112,8 @@ impl<A: AgentApi> Driver<A> {
             Err(AgentError::Missing(why) | AgentError::Refused(why)) => why,
             Err(AgentError::Unavailable(why)) => return Err(DriverError::Unavailable(why)),
         };
-        if let Err(AgentError::Missing(_)) = self.agent.network(&add.network).await {
-            self.ensure(&network.create).await?;
+        if self.restore(network).await? {
+            tracing::info!(network = add.network, "the network was created again");
         } else if let Some(stale) = self.stale(add) {
             self.agent.delete_endpoint(&stale).await.or_else(missing_is_done).map_err(driver_error)?;
             self.update(|content| content.endpoints.retain(|_, known| known.id != stale))?;

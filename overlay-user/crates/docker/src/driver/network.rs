@@ -87,12 +87,7 @@ impl<A: AgentApi> Driver<A> {
             self.check_vni(create.vni).await?;
         }
         let ensured = self.ensure(&create).await?;
-        // The engine `file` refuses a hold, and deletes no network either.
-        if self.scope == Scope::Cluster
-            && let Err(AgentError::Unavailable(why)) = self.agent.hold_network(name, is_new).await
-        {
-            return Err(DriverError::Unavailable(why));
-        }
+        self.hold(name, is_new).await?;
         // If the network disappears, it must not return unencrypted.
         let encrypted = ensured.encrypted.then_some(true).or(create.encrypted);
         // After a downgrade, the store would be unreadable with `endpoint_routes`.
@@ -148,6 +143,28 @@ impl<A: AgentApi> Driver<A> {
                     tracing::warn!(network = network.create.name, why, "cannot release the network");
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Creates a network of this engine again if the cluster lacks it, and returns whether it did. Another engine deletes
+    /// it if that removes its own before it has learned of this one's hold.
+    pub(crate) async fn restore(&self, network: &Network) -> DriverResult<bool> {
+        let name = &network.create.name;
+        let is_missing = self.find_network(name).await?.is_none();
+        if is_missing {
+            self.ensure(&network.create).await?;
+            self.hold(name, true).await?;
+        }
+        Ok(is_missing)
+    }
+
+    async fn hold(&self, name: &str, is_creator: bool) -> DriverResult<()> {
+        // The engine `file` refuses a hold, and deletes no network either.
+        if self.scope == Scope::Cluster
+            && let Err(AgentError::Unavailable(why)) = self.agent.hold_network(name, is_creator).await
+        {
+            return Err(DriverError::Unavailable(why));
         }
         Ok(())
     }

@@ -84,7 +84,8 @@ impl AgentApi for Arc<Fake> {
         Ok(self.available()?.endpoints.clone())
     }
 
-    async fn lease(&self, _: &str, subnet: IpNet, _: Option<&str>) -> Result<IpAddr, AgentError> {
+    async fn lease(&self, name: &str, subnet: IpNet, _: Option<&str>) -> Result<IpAddr, AgentError> {
+        self.network(name).await?;
         let mut state = self.available()?;
         state.leased += 1;
         subnet.hosts().nth(state.leased).ok_or_else(|| AgentError::Refused("it is full".into()))

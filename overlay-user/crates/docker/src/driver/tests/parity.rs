@@ -143,3 +143,18 @@ async fn an_address_is_taken_over_only_once_released_or_from_a_node_that_is_down
     driver.create_endpoint(endpoint("e3", "10.1.0.3/24")).await.expect("taken over");
     assert!(fake.state().endpoints.iter().all(|endpoint| endpoint.local));
 }
+
+#[tokio::test]
+async fn a_container_gets_an_address_after_another_engine_has_deleted_the_network() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (fake, driver) = driver(dir.path(), Scope::Cluster);
+    let mut request = create(serde_json::json!({ GENERIC: { "network": "blue" } }));
+    request.ipv4_data[0].address_space = ADDRESS_SPACE.into();
+    driver.create_network(request).await.expect("made");
+    for (id, is_known) in [("blue 10.1.0.0/24", true), (" 10.1.0.0/24", true), ("red 10.1.0.0/24", false)] {
+        fake.state().networks.clear();
+        let leased =
+            driver.request_address(PoolRequest { pool_id: id.into(), ..PoolRequest::default() }).await;
+        assert_eq!((leased.is_ok(), fake.state().networks.len()), (is_known, usize::from(is_known)), "{id}");
+    }
+}
