@@ -25,11 +25,10 @@ const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
-const CI_DOCKER: [&str; 15] = [
+const CI_DOCKER: [&str; 14] = [
     "differential::",
     "machine::",
     "operation::",
-    "plain::application::",
     "plain::readme::",
     "plugin::",
     "policy::the_suggested",

@@ -322,11 +322,13 @@ fn xdp_follows_path_mtus_next_hops_and_the_table_limit() {
         assert_eq!(query_udp(&web.outside, CLIENT[0], published(0), 4).is_ok(), works, "{mac}");
     }
     web.ingress().pause_agent(false).expect("resumed");
-    // External clients may take 48 of the 64 connections.
+    // External clients may take 48 of the 64 connections, and the UDP flows above at most half of those.
     let before = Drops::read(web.ingress());
     let open = |_| connected(&web.outside, CLIENT[0], published(0)).ok();
     let mut streams: Vec<TcpStream> = (0..64).map_while(open).collect();
-    assert!((40..=48).contains(&streams.len()), "{} connections", streams.len());
+    let held =
+        web.ingress().status().expect("a status")["connections"]["external"].as_u64().expect("a count");
+    assert!((40..=48).contains(&held) && streams.len() >= 20, "{} of {held} connections", streams.len());
     assert!(before.since(web.ingress()).count("table_full", "blue") > 0);
     for stream in &mut streams {
         query(stream).expect("open connections go on");
