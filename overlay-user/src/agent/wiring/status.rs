@@ -51,6 +51,7 @@ impl Agent {
             .chain(self.underlay.nat_note(state))
             .chain(self.underlay.silent_nodes.clone())
             .chain(self.engine.note())
+            .chain(self.engine.problems().into_iter().filter(is_note))
             .map(|note| state.setup().adapt(note).into());
         Ok(Status {
             state: if problems.is_empty() { Health::Healthy } else { Health::Degraded },
@@ -117,7 +118,7 @@ impl Agent {
 
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.state.problems();
-        problems.extend(self.engine.problems());
+        problems.extend(self.engine.problems().into_iter().filter(|problem| !is_note(problem)));
         problems.extend(losses(&self.state_dir));
         problems.extend(self.health.problems().iter().filter(|problem| !is_note(problem)).cloned());
         problems.extend(self.health.notes().iter().filter_map(as_problem));
