@@ -217,10 +217,13 @@ fn a_setting_that_stops_the_agent_is_undone() -> Result<()> {
     let lab = DockerLab::up(&options("undo", 1)?)?;
     let (_registries, manager) = (registries(&lab, false)?, lab.manager()?);
     sh(manager, &swarm_command("install")?)?;
-    for setting in ["CONFIG=metrics.listen=192.0.2.1:9641", "ENCRYPTED=maybe"] {
+    for (setting, reason) in [
+        ("ENCRYPTED=maybe", "write true or false"),
+        ("CONFIG=metrics.listen=192.0.2.1:9641", "earlier version and settings are restored"),
+    ] {
         let upgraded = sh(manager, &swarm_command(&format!("upgrade --set {setting}"))?);
+        refused(upgraded, &[reason])?;
         manager.run(&[CLI, "node", "list"]).context(setting)?;
-        refused(upgraded, &["earlier version and settings are restored"])?;
     }
     Ok(())
 }

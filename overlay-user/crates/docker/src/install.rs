@@ -131,10 +131,9 @@ fn alias(text: &str) -> Result<String, String> {
 
 fn setting(text: &str) -> Result<String, String> {
     match text.split_once('=') {
-        Some(("CONFIG", pairs)) => super::agent_config::AgentConfig::parse(pairs)
-            .map(|_| text.to_owned())
-            .map_err(|error| error.to_string()),
-        Some((name, _)) if SETTINGS.contains(&name) => Ok(text.to_owned()),
+        Some((name, value)) if SETTINGS.contains(&name) => {
+            super::settings::validate(name, value).map(|()| text.to_owned())
+        }
         _ => Err(format!(
             "{} is no setting; write NAME=VALUE with one of {}",
             quoted(text),

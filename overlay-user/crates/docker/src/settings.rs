@@ -80,6 +80,17 @@ impl PluginSettings {
     }
 }
 
+/// Validates a setting as the plugin will when it starts.
+pub(super) fn validate(name: &str, value: &str) -> Result<(), String> {
+    match name {
+        "NAME" => node_name(value).map(drop),
+        "ENCRYPTED" => switch(value).map(drop),
+        "EGRESS_ALLOW" => EgressSection::from_list(value).map(drop),
+        "CONFIG" => AgentConfig::parse(value).map(drop).map_err(|error| error.to_string()),
+        _ => Ok(()),
+    }
+}
+
 fn switch(text: &str) -> Result<Switch, String> {
     match text {
         "" => Ok(Switch(None)),

@@ -1,18 +1,23 @@
 //! The settings that a node returns to if its agent does not start after an upgrade.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::Result;
 use overlay_api::client::segment;
 use overlay_model::paths::state::PLUGIN_SETTINGS;
 use overlay_util::files;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::Node;
 use crate::install::{
     api::{Plugin, items, text},
     token,
 };
+
+/// Docker restarts a plugin that exits while it is being enabled. Each restart waits 12.5 s for the socket, and then
+/// signals the plugin for 10 s, even if that is a later process (`pluginPostStart`, `shutdownPlugin`).
+const RESTARTS_END: Duration = Duration::from_secs(25);
 
 pub(super) struct Earlier {
     /// Each is `NAME=VALUE`.
@@ -47,6 +52,8 @@ impl Earlier {
         let name = &plugin.name;
         if node.engine.plugin().await?.is_some_and(|now| now.is_enabled) {
             node.call(name, "disable?force=1", &Value::Null).await?;
+        } else {
+            sleep(RESTARTS_END).await;
         }
         match &self.token {
             Some(token) => files::replace(&self.token_file, token)?,
