@@ -1,4 +1,4 @@
-//! What is known about the path to another node. One flow's failure says little about it.
+//! Tracks the state of the path to another node. A path backs off only after several failures in a row.
 
 use super::{Backoff, Ending, Millis};
 use crate::map::map_type;
