@@ -156,6 +156,12 @@ impl Connection {
                 && u16::from_be_bytes(key.src_port) != dns::PORT
     }
 
+    /// Whether the first datagram of an original entry may be a container's subscription, whose first reply can take long.
+    #[inline(always)]
+    pub const fn may_subscribe(&self, key: &ConnectionKey) -> bool {
+        key.protocol == protocol::UDP && !self.has(Self::EXTERNAL) && self.needs_only_reply(key)
+    }
+
     /// Whether any of these flags is set.
     #[inline(always)]
     pub const fn has(&self, flags: u16) -> bool {

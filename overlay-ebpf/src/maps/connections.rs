@@ -1,7 +1,8 @@
 //! The maps of the connection table.
 //!
-//! `CONNECTIONS` holds the *assured* entries: those of established connections, which nothing evicts. All others are in
-//! an LRU map, which needs no sweep. External clients have their own, so that their floods evict no local flow.
+//! `CONNECTIONS` holds the *assured* entries: those of established connections and of UDP subscriptions, which nothing
+//! evicts. All others are in an LRU map, which needs no sweep. External clients have their own, so that their floods evict
+//! no local flow.
 
 use aya_ebpf::{
     helpers::bpf_ktime_get_coarse_ns,
@@ -285,6 +286,13 @@ stage!(
         }
     }
 );
+
+/// Whether `CONNECTIONS` has room for a flow without a reply: its first quarter, so that a scan displaces no answered flow.
+#[inline(always)]
+pub(crate) fn has_room_for_unreplied() -> bool {
+    let (Ok(config), Some(usage)) = (conntrack_config(), CT_USAGE.get(0)) else { return false };
+    config.used(usage, 0) + config.used(usage, 1) < u64::from(config.max / 4)
+}
 
 /// The index of the limit that keeps a connection out; see `ConntrackConfig::reached_limit`.
 #[inline(always)]

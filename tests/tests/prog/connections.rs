@@ -99,6 +99,7 @@ fn lookups_evict_no_subscription() {
         sent(&kernel, &udp(&OWN, &SERVICE, (1000, port)));
         assert!(has_reply((port, 1000)));
     }
+    sent(&kernel, &udp(&OWN, &SERVICE, (1001, 5683)));
     for port in 2000..62_000 {
         kernel.verdict(
             Hook::FromContainer,
@@ -108,8 +109,21 @@ fn lookups_evict_no_subscription() {
         );
     }
     assert!(has_reply((5683, 1000)));
+    assert!(has_reply((5683, 1001)), "its first reply");
     assert!(kernel.services.lru.keys().count() < 10_000, "the control: lookups were evicted");
-    assert_eq!(kernel.services.established(), [1, 0], "an answered lookup takes no room");
+    assert_eq!(kernel.services.established(), [2, 0], "an answered lookup takes no room");
+}
+
+#[test]
+fn unanswered_flows_take_a_quarter_of_the_table() {
+    let mut kernel = kernel(&[REMOTE]);
+    kernel.services.configure(|config| config.max = 64);
+    for port in (1000..1017).chain([1000]) {
+        sent(&kernel, &udp(&OWN, &SERVICE, (port, 5683)));
+    }
+    assert_eq!(kernel.services.established(), [16, 0]);
+    delivered(&kernel, &udp(&REMOTE, &OWN, (5683, 1016)));
+    assert_eq!(kernel.services.established(), [17, 0], "an answered flow still has room");
 }
 
 #[test]

@@ -249,7 +249,7 @@ impl Tracking {
         // Another CPU may be promoting the connection that a RST ends.
         let may_be_assured = original.is_assured || segment.flags & tcp::RST != 0;
         match (may_be_assured, entry.progress.state == Progress::ESTABLISHED) {
-            (true, false) => return Ok(Lookup::Demote),
+            (true, false) if is_tcp => return Ok(Lookup::Demote),
             // Only the agent removes other flows, so they take at most half of the table, and otherwise stay in the
             // LRU map.
             (false, true) => match maps::check_room(original.key.ifindex, entry.flags, !is_tcp) {

@@ -218,7 +218,27 @@ stage!(
             maps::count_flow(selection.key.vip.vni, selection.key.vip.vip, this.entry.dst);
         }
         tracking.record_fragment(true);
+        if segment.protocol == protocol::UDP {
+            assure_subscription(cx)?;
+        }
         Ok(Some(Opened::Tracked))
+    }
+);
+
+stage!(
+    /// Keeps a new UDP flow from being evicted before its first reply.
+    #[symbol(conntrack_assure_subscription)]
+    fn assure_subscription(cx: &mut ContextCell) -> Result<(), DropReason> {
+        let packet = &mut cx.get()?.tracking.packet;
+        let (this, twin) = packet.both();
+        // A socket that sends to itself has one entry for both directions.
+        if this.entry.may_subscribe(&this.key)
+            && twin.entry.has(Connection::REPLY)
+            && maps::has_room_for_unreplied()
+        {
+            let _works_from_lru = packet.promote();
+        }
+        Ok(())
     }
 );
 

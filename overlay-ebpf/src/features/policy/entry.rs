@@ -146,7 +146,7 @@ impl Tracking {
         this.entry.generation = self.generation;
         let is_established = this.entry.progress.state == Progress::ESTABLISHED;
         // Another CPU may be promoting the connection that a RST ends.
-        if !is_established && (this.is_assured || segment.flags & tcp::RST != 0) {
+        if this.entry.progress.is_closed() && (this.is_assured || segment.flags & tcp::RST != 0) {
             this.demote();
         } else if this.is_assured || !is_established || !has_room(this)? || this.assure() != Added::Yes {
             stored.update(this.entry.id, before, this.entry.progress, is_outdated.then_some(self.generation));
@@ -178,6 +178,12 @@ impl Tracking {
         this.entry.generation = self.generation;
         if this.entry.has(Connection::EXTERNAL) {
             maps::track_port(this.key.ifindex, &this.entry);
+        }
+        if this.entry.may_subscribe(&this.key)
+            && port.flags & Port::AUDIT == 0
+            && maps::has_room_for_unreplied()
+        {
+            let _works_from_lru = this.assure();
         }
         if this.store() { Ok(()) } else { Err(DropReason::KernelRefused) }
     }

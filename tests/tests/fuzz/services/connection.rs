@@ -33,11 +33,13 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// The connection that a packet opens, before `update`.
-    pub(crate) fn new(key: Key, packet: &Packet) -> Self {
+    /// The connection that a packet opens, before `update`. `is_own_reply`: a socket sends to itself.
+    pub(crate) fn new(key: Key, packet: &Packet, is_own_reply: bool) -> Self {
+        let may_be_subscription =
+            key.protocol == UDP && !is_own_reply && ![key.own.port, key.peer.port].contains(&53);
         Self {
             key,
-            handshake: Handshake::Unanswered,
+            handshake: if may_be_subscription { Handshake::Complete } else { Handshake::Unanswered },
             is_picked_up: packet.is_mid_stream(),
             fins: [false; 2],
             since_reset: None,
@@ -73,10 +75,8 @@ impl Connection {
                 TCP => flags & ACK != 0 && flags & SYN == 0,
                 protocol => matches!(protocol, UDP | SCTP),
             };
-            let may_be_subscription =
-                self.key.protocol == UDP && ![self.key.own.port, self.key.peer.port].contains(&53);
             self.handshake = match (self.handshake, side) {
-                (_, SERVER) if self.is_picked_up || may_be_subscription => Handshake::Complete,
+                (_, SERVER) if self.is_picked_up => Handshake::Complete,
                 (Handshake::Unanswered, SERVER) => Handshake::Answered,
                 (Handshake::Answered, CLIENT) if confirms => Handshake::Complete,
                 (handshake, _) => handshake,

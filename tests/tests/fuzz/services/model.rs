@@ -199,7 +199,7 @@ impl Model {
         if let Holder::Yields(holder) = self.holder(&translation, packet) {
             self.close(&holder);
         }
-        self.connections.insert(key, Connection::new(key, packet));
+        self.connections.insert(key, Connection::new(key, packet, translation.is_hairpin && tuple == key));
         if translation.is_hairpin {
             self.translations
                 .insert(tuple, Translation { to: [key.peer, key.own], side: SERVER, ..translation });

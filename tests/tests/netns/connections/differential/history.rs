@@ -5,8 +5,8 @@ use overlay_lab::Random;
 
 /// The number of steps before the last pause. One end sends once more after it.
 pub(super) const STEPS: u8 = 20;
-/// After this step a neighbour floods the table. Every UDP flow has a reply by then.
-pub(super) const FLOOD_STEP: u8 = 2;
+/// After this step a neighbour floods the table. Half of the UDP flows have no reply by then.
+pub(super) const FLOOD_STEP: u8 = 1;
 /// The endpoint numbers of the client, the server and its VIPs.
 pub(super) const CLIENT: u8 = 1;
 pub(super) const SERVER: u8 = 3;
@@ -55,8 +55,10 @@ impl History {
         } else {
             UDP_VIP
         };
-        let mut actions = if is_tcp { Vec::new() } else { vec![(0, 0, Action::Send), (1, 1, Action::Send)] };
-        let mut step = actions.len().max(1) as u8 + below(2);
+        let first_reply = if is_tcp { 0 } else { FLOOD_STEP + below(2) };
+        let mut actions =
+            if is_tcp { Vec::new() } else { vec![(0, 0, Action::Send), (first_reply, 1, Action::Send)] };
+        let mut step = first_reply + 1 + below(2);
         while step < STEPS {
             let action = match below(if is_tcp { 40 } else { 1 }) {
                 0..12 => Action::Send,
