@@ -57,7 +57,10 @@ pub trait Datapath {
         let staged = self.is_staged();
         let ops = plan::diff(desired, installed);
         let (skipped, mut result) = self.try_all(&ops);
-        if ops.len() > CLONE_THRESHOLD && skipped.is_empty() {
+        let steps = ops.len();
+        if steps > CLONE_THRESHOLD && skipped.is_empty() {
+            // Both together would be the agent's peak of memory.
+            drop(ops);
             installed.clone_from(desired);
         } else {
             apply_to(installed, &ops, &skipped);
@@ -65,7 +68,7 @@ pub trait Datapath {
         if staged && result.is_ok() {
             result = self.commit(desired);
         }
-        result.map(|()| ops.len())
+        result.map(|()| steps)
     }
 
     /// Applies the steps, skipping failed ones as `reconcile` does.
