@@ -6,7 +6,10 @@ use std::time::Duration;
 use axum::{Json, Router, http::StatusCode, routing::get};
 use overlay_api::monitor;
 use overlay_host::{firewall, host_ports, netlink::sysctl};
-use overlay_model::problem::{Problem, ProblemCode};
+use overlay_model::{
+    config::HEALTHZ_PORT,
+    problem::{Problem, ProblemCode},
+};
 use serde_json::{Value, json};
 use tokio::{
     task::{JoinHandle, spawn_blocking},
@@ -20,8 +23,6 @@ use super::{Kubernetes, announce::now, health_checks::listen, view::View};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// kube-proxy's default metrics port, which also reveals one that uses iptables-legacy.
 const METRICS_PORT: u16 = 10249;
-/// Its default health check port.
-const HEALTH_PORT: u16 = 10256;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KubeProxy {
@@ -36,7 +37,7 @@ fn find() -> KubeProxy {
         KubeProxy::Running
     } else if !firewall::has_kube_proxy_rules() {
         KubeProxy::Absent
-    } else if host_ports::has_listener(HEALTH_PORT) {
+    } else if host_ports::has_listener(HEALTHZ_PORT) {
         KubeProxy::Running
     } else {
         KubeProxy::Stopped

@@ -12,7 +12,7 @@ use overlay_util::{
 use crate::cluster::{Routing, read_routing};
 
 /// kube-proxy's default.
-const HEALTHZ_PORT: u16 = 10256;
+pub const HEALTHZ_PORT: u16 = 10256;
 
 /// Settings of the `kubernetes` engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
