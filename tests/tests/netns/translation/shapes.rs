@@ -48,12 +48,12 @@ fn shape(client: Client, connections: u16, sizes: &[(usize, usize)], longest_pau
     Shape { client, connections, sizes, longest_pause_ms }
 }
 
-struct Site {
+struct TranslatedPair {
     outside: Netns,
     lab: Lab,
 }
 
-impl Site {
+impl TranslatedPair {
     fn start(name: &str) -> Self {
         let publish = vec![format!("{PUBLISHED_PORT}:{PUBLISHED_PORT}")];
         let builder = LabBuilder::pair(name)
@@ -114,7 +114,7 @@ impl Site {
 
 #[test]
 fn applications_have_most_of_their_bytes_translated() {
-    let site = Site::start("transapps");
+    let site = TranslatedPair::start("transapps");
     let (lab, router) = (&site.lab, &site.lab.underlay.netns);
     let drops = Drops::read(&lab.hosts[1]);
     connect(lab, ("a", "routed"), ROUTED.into()).transfer(1, [8 * MIB; 2]).expect("intact");
@@ -153,7 +153,7 @@ fn generate(random: &mut Random) -> Shape {
 
 #[test]
 fn no_generated_application_causes_a_fallback() {
-    let site = Site::start("transshapes");
+    let site = TranslatedPair::start("transshapes");
     let (lab, router) = (&site.lab, &site.lab.underlay.netns);
     wait_translated(lab, &connect(lab, ("a", "b"), v4(2).into()), [4 * MIB; 2]);
     router::count_failures(router);
