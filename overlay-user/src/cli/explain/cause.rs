@@ -306,6 +306,8 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Problem {
         let message = format!("the probe left node {node}, and did not arrive at node {}", server.node);
         let remedy = if path.network.encrypted {
             "open WireGuard's two UDP ports between the hosts (encryption.port and the next, by default 51789 and 51790), also in their firewalls"
+        } else if path.network.routing.is_direct() {
+            "check the firewalls between the two hosts, and the switch's port filters: direct routing with a node before 0.4.0 does not avoid them, but the routing mode vxlan does"
         } else {
             "check the firewalls between the two hosts, and run `overlay check`"
         };

@@ -83,6 +83,9 @@ pub(super) async fn run(
     if let Some(port) = with_number.next().filter(|_| service.is_none() && cause.code == "no_listener") {
         cause.message = format!("{}; that port is published only for {}", cause.message, port.protocol);
     }
+    if port.is_none() && service.is_none() {
+        cause.fix = host_access(directory, client, &args.to).unwrap_or(cause.fix);
+    }
     let own_subnet = directory.networks.iter().find(|network| contains(network, client));
     if let Some(network) =
         own_subnet.filter(|_| ["no_reply", "next_hop_silent", "kernel_drop"].contains(&cause.code.as_str()))
@@ -104,6 +107,15 @@ pub(super) async fn run(
         found.stages.connect = Stage::NotTested(Some("the client's acknowledgement was not traced".into()));
     }
     Ok(Explanation { flows, kernel: report, ..found })
+}
+
+/// The remedy if the client is a node and the destination a container.
+fn host_access(directory: &Directory, client: IpAddr, to: &str) -> Option<String> {
+    let (node, network) =
+        (directory.node_at(client)?, &container::matching(&directory.endpoints, to).first()?.network);
+    Some(format!(
+        "for node {node} to reach the container's own address, run `overlay network update {network} --host`, and test it with `overlay explain host-{node} {to}`"
+    ))
 }
 
 /// The node at which the client's packets arrive.
