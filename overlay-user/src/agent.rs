@@ -21,6 +21,7 @@ mod firewall;
 #[cfg(test)]
 mod fixture;
 mod flows;
+mod gateway_drops;
 mod health;
 mod host_routes;
 mod hostname;

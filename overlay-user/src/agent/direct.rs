@@ -8,10 +8,11 @@ use std::{
 
 use overlay_bpf::Bpf;
 use overlay_model::{
-    problem::ProblemCode,
+    problem::{Problem, ProblemCode},
     tables::state::{Revision, State, Subnets},
 };
 use overlay_probe::Probes;
+use overlay_util::words::list;
 
 use super::health::Health;
 
@@ -72,4 +73,17 @@ impl DirectRouting {
         self.direct = direct;
         if state.has_direct() { RENEW_INTERVAL } else { IDLE_INTERVAL }
     }
+}
+
+/// A note on the directly routed nodes that do not answer imitations of the containers' packets.
+pub(super) fn unverified_nodes(state: &State, probes: &Probes) -> Option<Problem> {
+    let vteps = probes.direct_unverified();
+    let nodes =
+        state.cluster()?.nodes.values().filter(|node| node.vteps.iter().any(|vtep| vteps.contains(&vtep)));
+    let names: Vec<_> = nodes.map(|node| &node.name).collect();
+    let message = format!(
+        "a switch that filters a port breaks its directly routed connections with {}, whose version cannot fall back",
+        list(&names)
+    );
+    (!names.is_empty()).then(|| Problem::new(ProblemCode::DirectUnverified, message))
 }

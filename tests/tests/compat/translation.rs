@@ -1,4 +1,4 @@
-//! A node of an earlier release in a network that translates.
+//! A node of an earlier release in a network that translates or routes directly.
 
 use std::time::Duration;
 
@@ -63,4 +63,16 @@ fn flows_to_and_from_the_latest_release_are_translated() {
         });
     }
     wait_healthy(&lab, TIMEOUT);
+}
+
+#[test]
+fn direct_routing_with_the_latest_release_has_a_note_on_port_filters() {
+    let name = "translation::direct_routing_with_the_latest_release_has_a_note_on_port_filters";
+    let Some(previous) = Release::R3212c772.binary(name) else { return };
+    let builder =
+        LabBuilder::pair("cdirect3").network_options(BLUE, "routing = \"auto\"\n").reuse_programs(false);
+    let lab = builder.with(|lab| lab.hosts[1].overlay = previous).start();
+    direct::wait_direct(&[&lab.hosts[0], &lab.hosts[1]]).expect("direct routing");
+    let status = run(lab.hosts[0].overlay().arg("status")).expect("healthy");
+    assert!(status.contains("with h2, whose version cannot fall back"), "{status}");
 }

@@ -296,6 +296,13 @@ impl DirectPaths {
             .collect()
     }
 
+    /// The VTEPs with a direct path whose probes cannot imitate the containers' packets.
+    pub(super) fn unverified(&self, now: Duration) -> BTreeSet<IpAddr> {
+        let paths =
+            self.paths.iter().filter(|(_, state)| !state.takes_imitations && state.status(now).is_ok());
+        paths.map(|(path, _)| path.vtep).collect()
+    }
+
     /// For each node's VTEP, what keeps each of its paths on VXLAN; `None` for a direct path.
     pub(super) fn obstacles(&self, now: Duration) -> BTreeMap<IpAddr, Vec<Option<Obstacle>>> {
         let probed = self.paths.iter().map(|(path, state)| (path, self.status(path, state, now).err()));

@@ -146,6 +146,11 @@ impl Probes {
         lock(&self.0.direct).dropped(vtep).map(ToString::to_string)
     }
 
+    /// The VTEPs with a direct path on which a filter of one port would not be found.
+    pub fn direct_unverified(&self) -> BTreeSet<IpAddr> {
+        lock(&self.0.direct).unverified(monotonic())
+    }
+
     /// The paths that are routed directly now.
     pub fn direct_deadlines(&self) -> Deadlines {
         lock(&self.0.direct).deadlines(monotonic())

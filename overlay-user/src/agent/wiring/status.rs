@@ -13,7 +13,10 @@ use overlay_model::{
 };
 
 use super::Agent;
-use crate::{agent::report, engine::Member};
+use crate::{
+    agent::{direct, report},
+    engine::Member,
+};
 
 /// A change that has waited for longer is a problem.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -24,10 +27,6 @@ fn as_problem(report: &types::Problem) -> Option<Problem> {
     (code.severity() != Severity::Note).then(|| Problem::new(code, &report.message).with_fix(&report.fix))
 }
 
-fn is_note(problem: &Problem) -> bool {
-    problem.code.severity() == Severity::Note
-}
-
 impl Agent {
     /// The status, without the engine's own section.
     pub(in crate::agent) fn status(&mut self) -> ApiResult<Status> {
@@ -36,14 +35,16 @@ impl Agent {
         let programs = self.reconciler.datapath.programs()?;
         let connections = self.reconciler.datapath.usage()?;
         self.check_usage(connections);
-        let problems = self.problems();
+        let gateway = self.gateway_drops.note(&self.state, &self.reconciler.datapath.drops()?);
+        let (notes, problems) = self.findings();
         let state = &self.state;
         let (underlay, error, cluster) = (state.underlay(), state.source_error(), state.cluster());
         let own_notes = report::subnet_notes(state)
             .chain(state.direct_notes())
+            .chain(direct::unverified_nodes(state, self.underlay.probes()))
+            .chain(gateway)
             .chain(state.policy_notes())
             .chain(self.health.lost_edits())
-            .chain(self.health.problems().iter().filter(|problem| is_note(problem)).cloned())
             .chain(self.dns.notes(state, self.endpoints.bindings()))
             .chain(self.label_ports.iter().cloned())
             .chain(self.unannounced_ports())
@@ -51,7 +52,7 @@ impl Agent {
             .chain(self.underlay.nat_note(state))
             .chain(self.underlay.silent_nodes.clone())
             .chain(self.engine.note())
-            .chain(self.engine.problems().into_iter().filter(is_note))
+            .chain(notes)
             .map(|note| state.setup().adapt(note).into());
         Ok(Status {
             state: if problems.is_empty() { Health::Healthy } else { Health::Degraded },
@@ -117,10 +118,21 @@ impl Agent {
     }
 
     fn problems(&self) -> Vec<Problem> {
+        self.findings().1
+    }
+
+    /// The notes and the problems that the parts have recorded.
+    fn findings(&self) -> (Vec<Problem>, Vec<Problem>) {
+        let recorded = self
+            .engine
+            .problems()
+            .into_iter()
+            .chain(losses(&self.state_dir))
+            .chain(self.health.problems().iter().cloned());
+        let (notes, recorded): (Vec<_>, Vec<_>) =
+            recorded.partition(|it| it.code.severity() == Severity::Note);
         let mut problems = self.state.problems();
-        problems.extend(self.engine.problems().into_iter().filter(|problem| !is_note(problem)));
-        problems.extend(losses(&self.state_dir));
-        problems.extend(self.health.problems().iter().filter(|problem| !is_note(problem)).cloned());
+        problems.extend(recorded);
         problems.extend(self.health.notes().iter().filter_map(as_problem));
         problems.extend(self.reconciler.error().map(|error| Problem::new(ProblemCode::Datapath, error)));
         problems.extend(
@@ -134,7 +146,7 @@ impl Agent {
             let message = format!("a change of {part} has waited for {} s", waited.as_secs());
             problems.push(Problem::new(ProblemCode::FallingBehind, message));
         }
-        problems.into_iter().map(|problem| self.state.setup().adapt(problem)).collect()
+        (notes, problems.into_iter().map(|problem| self.state.setup().adapt(problem)).collect())
     }
 
     /// Checks that this node can give containers a working network, for `/readyz`.

@@ -24,6 +24,7 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("host_proxy", host_proxy),
             ("udp_at_loopback", udp_at_loopback),
             ("other_network", other_network),
+            ("gateway", gateway),
             ("daemon_dns", daemon_dns),
         ],
     )
@@ -167,6 +168,9 @@ fn host_proxy(site: &ComposeLab) -> Result<()> {
     let web = site.sh(1, "docker exec shop-web-1 busybox hostname -i")?;
     let fetch = format!("docker exec shop-proxy-1 {FETCH} http://{web}");
     ensure!(site.sh(0, &fetch).is_err(), "control: it reaches a remote container");
+    let explain =
+        "overlay explain $(overlay node list | awk '/^h1/ { print $2 }') shop/web 80 --wait 1s; true";
+    site.prints(0, explain, "overlay network update shop --host")?;
     cure(site, "notes", "option_ignored")?;
     site.prints(0, &fetch, " 10.60.0.")
 }
@@ -191,6 +195,15 @@ fn udp_at_loopback(site: &ComposeLab) -> Result<()> {
     let errors = site.sh(0, &format!("{sender} docker compose stop web; kill $!; sort -u errors"))?;
     ensure!(errors.contains("refused") && !errors.contains("Invalid argument"), "{errors}");
     Ok(())
+}
+
+fn gateway(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(0, "docker compose up -d web")?;
+    site.prints(0, "docker exec shop-web-1 getent hosts web.shop.internal", "10.60.0.")?;
+    ensure!(!status_field(site.engine(0)?, "notes")?.contains("gateway_addressed"), "control");
+    site.sh(0, &format!("! docker exec shop-web-1 {FETCH} http://10.60.0.1"))?;
+    site.reports(0, "gateway_addressed")
 }
 
 fn daemon_dns(site: &ComposeLab) -> Result<()> {

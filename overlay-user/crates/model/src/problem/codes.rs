@@ -318,4 +318,10 @@ problem_codes! {
     KubeProxyStopped, "kube_proxy_stopped", Note,
         "the node has kube-proxy's rules, and nothing listens at its ports, so hosts and external clients may get outdated endpoints",
         "start kube-proxy; if it was removed, run `kube-proxy --cleanup` or reboot the node";
+    DirectUnverified, "direct_unverified", Note,
+        "a directly routed node is older than 0.4.0, so a filter on one port, protocol or address causes no fallback to VXLAN",
+        "upgrade that node, or set the network's routing mode to translated or vxlan";
+    GatewayAddressed, "gateway_addressed", Note,
+        "a Docker container has lately sent to its gateway, which unlike a bridge's is not the host",
+        "connect to an address of the host, such as `host-gateway`; `overlay flows --denied` names the container";
 }

@@ -167,6 +167,7 @@ fn a_filter_on_one_port_means_vxlan_until_it_is_gone() {
     {
         let mut simulation = Simulation { answer, ..Simulation::new(1) };
         simulation.until(1, passes);
+        assert_eq!(simulation.paths.unverified(simulation.now).is_empty(), answer == Answer::Yes);
         let frame = frame(port);
         simulation
             .paths
