@@ -168,8 +168,7 @@ fn host_proxy(site: &ComposeLab) -> Result<()> {
     let web = site.sh(1, "docker exec shop-web-1 busybox hostname -i")?;
     let fetch = format!("docker exec shop-proxy-1 {FETCH} http://{web}");
     ensure!(site.sh(0, &fetch).is_err(), "control: it reaches a remote container");
-    let explain =
-        "overlay explain $(overlay node list | awk '/^h1/ { print $2 }') shop/web 80 --wait 1s; true";
+    let explain = "! overlay explain $(overlay node list | awk '/^h1/ { print $2 }') shop/web 80 --wait 1s";
     site.prints(0, explain, "overlay network update shop --host")?;
     cure(site, "notes", "option_ignored")?;
     site.prints(0, &fetch, " 10.60.0.")
