@@ -65,7 +65,8 @@ const OF_CONTAINERS: [Fault; 9] = [
 ];
 
 #[rustfmt::skip]
-const OF_FIREWALLS: [Fault; 10] = [
+const OF_FIREWALLS: [Fault; 11] = [
+    fault("no_reply", "rejects the probe", ["db: iptables -A INPUT -j REJECT; db: iptables -A OUTPUT -p icmp -j DROP", TO_DB, "db: iptables -F"]),
     fault("rejected", "-p tcp --dport 5432 -j ACCEPT", ["db: iptables -A INPUT -j REJECT", TO_DB, "db: iptables -F"]),
     fault("rejected", "rejects the probe", ["db: iptables -A INPUT -j REJECT", "web db", "db: iptables -F"]),
     fault("rejected", "in db, rule 1", ["db: iptables -A INPUT -j REJECT --reject-with icmp-net-prohibited", TO_DB, "db: iptables -F"]),
@@ -126,6 +127,10 @@ const OF_NICS: [Fault; 1] = [
 /// `web` on the first host; `db`, which listens on 5432, and `spare` on the second.
 fn lab(name: &str) -> (Fleet, Server) {
     let fleet = fleet(name, ROUTED, &[(0, "web"), (1, "db"), (1, "spare")]);
+    // The real client would use up the ICMP errors that the kernel sends in a burst, and leave none for `explain`.
+    for family in ["ipv4/icmp_ratelimit", "ipv6/icmp/ratelimit"] {
+        container(&fleet.lab, "db").netns.sysctl(&format!("net/{family}"), "0").expect("set");
+    }
     let listener = listen(&fleet, "db");
     (fleet, listener)
 }
