@@ -15,8 +15,8 @@ mod translation;
 
 pub(crate) use self::{
     connections::{
-        Added, Slot, Stored, check_room, conntrack_config, fragment, has_room_for_unreplied, port_tracking,
-        refuse, seconds, set_fragment, track_bulk, track_port,
+        Added, Room, Slot, Stored, check_room, conntrack_config, fragment, port_tracking, refuse, seconds,
+        set_fragment, track_bulk, track_port,
     },
     counters::{count, count_drop},
     direct::{is_direct_net, is_direct_path, is_sample_due, nanos},

@@ -156,10 +156,10 @@ impl Connection {
                 && u16::from_be_bytes(key.src_port) != dns::PORT
     }
 
-    /// Whether the first datagram of an original entry may be a container's subscription, whose first reply can take long.
+    /// Whether the first datagram of an original entry may be a subscription, whose first reply can take long.
     #[inline(always)]
     pub const fn may_subscribe(&self, key: &ConnectionKey) -> bool {
-        key.protocol == protocol::UDP && !self.has(Self::EXTERNAL) && self.needs_only_reply(key)
+        key.protocol == protocol::UDP && self.needs_only_reply(key)
     }
 
     /// Whether any of these flags is set.
@@ -269,10 +269,21 @@ impl ConntrackConfig {
     /// applies.
     #[inline(always)]
     pub const fn reached_limit(&self, usage: &ConntrackUsage, class: usize, half: bool) -> Option<usize> {
+        self.reached_fraction(usage, class, half as u32)
+    }
+
+    /// Like `reached_limit`, with each limit halved this many times.
+    #[inline(always)]
+    pub const fn reached_fraction(
+        &self,
+        usage: &ConntrackUsage,
+        class: usize,
+        halvings: u32,
+    ) -> Option<usize> {
         let (local, external) = (self.used(usage, 0), self.used(usage, 1));
-        if local + external >= (self.max >> half as u32) as u64 {
+        if local + external >= (self.max >> halvings) as u64 {
             Some(0)
-        } else if class != 0 && external >= (self.max_external >> half as u32) as u64 {
+        } else if class != 0 && external >= (self.max_external >> halvings) as u64 {
             Some(1)
         } else {
             None

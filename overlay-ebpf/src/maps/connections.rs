@@ -19,7 +19,7 @@ use overlay_common::{
 };
 
 use super::flags::{NO_PREALLOC, NOEXIST, SIZED_BY_AGENT};
-use crate::stage::stage;
+use crate::stage::{stage, stage_enum};
 
 #[map]
 static CONNECTIONS: HashMap<ConnectionKey, Connection> =
@@ -274,43 +274,50 @@ pub(crate) fn conntrack_config() -> Result<&'static ConntrackConfig, DropReason>
     CT_CONFIG.get(0).ok_or(DropReason::KernelRefused)
 }
 
+stage_enum!(
+    /// How much of each limit a connection may use. Each variant is half of the one before it.
+    pub(crate) enum Room {
+        Whole,
+        /// For connections that only the agent removes.
+        Half,
+        /// For flows without a reply, so that a scan displaces no answered flow.
+        Quarter,
+    }
+);
+
 stage!(
-    /// Whether `CONNECTIONS` has room for a port's connection with these flags. `half`: within half of each limit. A refusal
-    /// is counted unless the connection also works from its LRU map, as those and verdicts do.
+    /// Whether `CONNECTIONS` has room for a port's connection with these flags. A refusal is counted unless the connection
+    /// also works from its LRU map, as verdicts and those with less than `Room::Whole` do.
     #[symbol(conntrack_check_room)]
-    pub(crate) fn check_room(ifindex: u32, flags: u16, half: bool) -> Result<(), DropReason> {
-        match reached_limit(conntrack_config()?, ifindex, flags, half) {
+    pub(crate) fn check_room(ifindex: u32, flags: u16, room: Room) -> Result<(), DropReason> {
+        match reached_limit(conntrack_config()?, ifindex, flags, room) {
             None => Ok(()),
-            Some(_) if half || flags & Connection::POLICY != 0 => Err(DropReason::TableFull),
+            Some(_) if room != Room::Whole || flags & Connection::POLICY != 0 => Err(DropReason::TableFull),
             Some(limit) => Err(refuse(limit)),
         }
     }
 );
 
-/// Whether `CONNECTIONS` has room for a flow without a reply: its first quarter, so that a scan displaces no answered flow.
-#[inline(always)]
-pub(crate) fn has_room_for_unreplied() -> bool {
-    let (Ok(config), Some(usage)) = (conntrack_config(), CT_USAGE.get(0)) else { return false };
-    config.used(usage, 0) + config.used(usage, 1) < u64::from(config.max / 4)
-}
-
 /// The index of the limit that keeps a connection out; see `ConntrackConfig::reached_limit`.
 #[inline(always)]
-fn reached_limit(config: &ConntrackConfig, ifindex: u32, flags: u16, half: bool) -> Option<usize> {
+fn reached_limit(config: &ConntrackConfig, ifindex: u32, flags: u16, room: Room) -> Option<usize> {
     let (usage, is_external) = (CT_USAGE.get(0)?, flags & Connection::EXTERNAL != 0);
-    if let Some(limit) = config.reached_limit(usage, is_external.into(), half) {
+    let halvings = room as u32 - Room::Whole as u32;
+    if let Some(limit) = config.reached_fraction(usage, is_external.into(), halvings) {
         return Some(limit);
     }
     let mut used = config.used(usage, 0) + config.used(usage, 1);
     let held = if flags & Connection::POLICY != 0 {
         // A verdict leaves the last room to connections that need it.
         used.cast_signed()
-    } else if is_external {
-        config.used(usage, 1).cast_signed()
     } else {
-        // A port leaves room to its neighbours in the half too.
-        used += u64::from(half) * u64::from(config.max / 2);
-        *CT_SHARES.get(PortTracking::slot(ifindex))?
+        // A client leaves room to the others in each fraction.
+        used += u64::from(config.max - (config.max >> halvings));
+        if is_external {
+            config.used(usage, 1).cast_signed()
+        } else {
+            *CT_SHARES.get(PortTracking::slot(ifindex))?
+        }
     };
     (held >= config.share(used).cast_signed()).then_some(0)
 }

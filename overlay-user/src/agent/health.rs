@@ -109,6 +109,7 @@ impl Health {
                 format!("{}; endpoint {client} has the most, and is refused first", problem.message);
         }
         self.update(ProblemCode::TableFull, problem);
+        self.update(ProblemCode::UdpEvictable, connections::evictable(usage));
     }
 
     /// Adds the new ones among the lost edits to the history.

@@ -92,18 +92,20 @@ impl ServiceLab {
     /// Sets the size of the table on all nodes, and timeouts of seconds for all but established connections. It takes
     /// effect when an agent starts.
     pub fn configure(&self, max: usize, max_external: usize) {
-        self.configure_with(max, max_external, scaled(Duration::from_secs(1)).as_secs().max(2));
+        self.configure_with(max, max_external, [scaled(Duration::from_secs(1)).as_secs().max(2); 2]);
     }
 
-    /// Like `configure`, with timeouts of this many seconds.
-    pub fn configure_with(&self, max: usize, max_external: usize, seconds: u64) {
-        let timeouts = ["handshake", "closed", "half_closed", "unacknowledged", "udp_unreplied", "udp"];
-        let timeouts: String = timeouts.iter().map(|state| format!("{state} = {seconds}\n")).collect();
+    /// Like `configure`, with timeouts of this many seconds for TCP and for UDP.
+    pub fn configure_with(&self, max: usize, max_external: usize, [tcp, udp]: [u64; 2]) {
+        let timeouts = ["handshake", "closed", "half_closed", "unacknowledged"];
+        let timeouts: String = timeouts.iter().map(|state| format!("{state} = {tcp}\n")).collect();
         let sizes = format!("max = {max}\nmax_external = {max_external}\n");
         for host in &self.lab.hosts {
             let text = fs::read_to_string(host.config()).expect("overlay.toml");
             let others = text.split("[connections]").next().unwrap_or_default();
-            let text = format!("{others}[connections]\n{sizes}[connections.timeouts]\n{timeouts}");
+            let text = format!(
+                "{others}[connections]\n{sizes}[connections.timeouts]\n{timeouts}udp_unreplied = {udp}\nudp = {udp}\n"
+            );
             fs::write(host.config(), text).expect("written");
         }
     }

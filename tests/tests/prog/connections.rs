@@ -121,9 +121,21 @@ fn unanswered_flows_take_a_quarter_of_the_table() {
     for port in (1000..1017).chain([1000]) {
         sent(&kernel, &udp(&OWN, &SERVICE, (port, 5683)));
     }
-    assert_eq!(kernel.services.established(), [16, 0]);
+    assert_eq!(kernel.services.established(), [15, 0], "a port leaves room to its neighbours");
     delivered(&kernel, &udp(&REMOTE, &OWN, (5683, 1016)));
-    assert_eq!(kernel.services.established(), [17, 0], "an answered flow still has room");
+    assert_eq!(kernel.services.established(), [16, 0], "an answered flow still has room");
+}
+
+#[test]
+fn unanswered_flows_of_external_clients_take_a_quarter_of_their_quota() {
+    let (mut kernel, external) = (external_clients::kernel(&[REMOTE], true), client(&OWN));
+    kernel.services.configure(|config| config.max_external = 16);
+    for port in 1000..1005 {
+        marked(&kernel, &udp(&external, &SERVICE, (port, 5683)), mark::PUBLISHED);
+    }
+    assert_eq!(kernel.services.established(), [0, 4]);
+    delivered(&kernel, &udp(&REMOTE, &external, (5683, 1004)));
+    assert_eq!(kernel.services.established(), [0, 5], "an answered flow still has room");
 }
 
 #[test]

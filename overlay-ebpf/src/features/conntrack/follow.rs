@@ -11,7 +11,7 @@ use overlay_common::{
 
 use crate::{
     context::{ContextCell, Tracking},
-    maps::{self, Stored},
+    maps::{self, Room, Stored},
     stage::{stage, stage_enum},
 };
 
@@ -248,11 +248,11 @@ impl Tracking {
         }
         // Another CPU may be promoting the connection that a RST ends.
         let may_be_assured = original.is_assured || segment.flags & tcp::RST != 0;
+        let room = if is_tcp { Room::Whole } else { Room::Half };
         match (may_be_assured, entry.progress.state == Progress::ESTABLISHED) {
             (true, false) if is_tcp => return Ok(Lookup::Demote),
-            // Only the agent removes other flows, so they take at most half of the table, and otherwise stay in the
-            // LRU map.
-            (false, true) => match maps::check_room(original.key.ifindex, entry.flags, !is_tcp) {
+            // Without room, other flows than TCP stay in the LRU map.
+            (false, true) => match maps::check_room(original.key.ifindex, entry.flags, room) {
                 Ok(()) => return Ok(Lookup::Promote),
                 Err(reason) if is_tcp => return Err(reason),
                 Err(_) => {}

@@ -11,7 +11,7 @@ use overlay_common::{
 
 use crate::{
     context::{Context, ContextCell, Tracking},
-    maps::{self, Added},
+    maps::{self, Added, Room},
     packet::Skb,
     stage::{stage, stage_enum},
 };
@@ -201,7 +201,7 @@ stage!(
             return Ok(None);
         }
         if segment.protocol == protocol::TCP {
-            maps::check_room(this.key.ifindex, this.entry.flags, false)?;
+            maps::check_room(this.key.ifindex, this.entry.flags, Room::Whole)?;
         }
         this.entry.sequence.adopt(&tracking.headers.numbers);
         twin.entry.set_reply(&this.key, &this.entry, &tracking.headers.peer_mac);
@@ -234,7 +234,7 @@ stage!(
         // A socket that sends to itself has one entry for both directions.
         if this.entry.may_subscribe(&this.key)
             && twin.entry.has(Connection::REPLY)
-            && maps::has_room_for_unreplied()
+            && maps::check_room(this.key.ifindex, this.entry.flags, Room::Quarter).is_ok()
         {
             let _works_from_lru = packet.promote();
         }

@@ -11,7 +11,7 @@ use overlay_common::{
 
 use crate::{
     context::{Query, Tracking},
-    maps::{self, Added, Network, Slot, Stored},
+    maps::{self, Added, Network, Room, Slot, Stored},
     stage::stage_enum,
 };
 
@@ -181,7 +181,7 @@ impl Tracking {
         }
         if this.entry.may_subscribe(&this.key)
             && port.flags & Port::AUDIT == 0
-            && maps::has_room_for_unreplied()
+            && maps::check_room(this.key.ifindex, flags, Room::Quarter).is_ok()
         {
             let _works_from_lru = this.assure();
         }
@@ -193,9 +193,10 @@ impl Tracking {
 #[inline(always)]
 fn has_room(verdict: &Slot) -> Result<bool, DropReason> {
     let port = maps::port(verdict.key.ifindex)?;
-    let half = verdict.key.protocol != protocol::TCP || port.policy.ingress | port.policy.egress == 0;
+    let is_recording = port.policy.ingress | port.policy.egress == 0;
+    let room = if verdict.key.protocol != protocol::TCP || is_recording { Room::Half } else { Room::Whole };
     Ok(port.flags & Port::AUDIT == 0
-        && maps::check_room(verdict.key.ifindex, verdict.entry.flags, half).is_ok())
+        && maps::check_room(verdict.key.ifindex, verdict.entry.flags, room).is_ok())
 }
 
 /// Whether an address is outside the overlay, so that its connections count against the external clients' quota.

@@ -65,6 +65,17 @@ impl ConnectionLimits {
     }
 }
 
+/// Warns before any client's new UDP flows stay in an LRU map, which begins at 8/9 of a quarter.
+pub(super) fn evictable(usage: ConnectionUsage) -> Option<Problem> {
+    let limits =
+        [(usage.established, usage.max, "max"), (usage.external, usage.max_external, "max_external")];
+    let (_, limit, key) = limits.into_iter().find(|&(used, limit, _)| used * 5 >= limit.into())?;
+    let message = format!(
+        "at least a fifth of connections.{key} = {limit} is in use; from about a quarter, a flood can evict new UDP flows"
+    );
+    Some(Problem::new(ProblemCode::UdpEvictable, message))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,6 +88,14 @@ mod tests {
         refused: 5,
         refused_external: 5,
     };
+
+    #[test]
+    fn evictions_are_announced_from_a_fifth_of_each_limit() {
+        let note = |established, external| evictable(ConnectionUsage { established, external, ..IDLE });
+        assert_eq!(note(12, 9), None);
+        assert!(note(13, 9).expect("the table").message.contains("connections.max = 64"));
+        assert!(note(12, 10).expect("the quota").message.contains("connections.max_external = 48"));
+    }
 
     #[test]
     fn a_full_limit_is_named_until_there_is_room() {

@@ -6,14 +6,15 @@ mod netfilter;
 mod world;
 
 use std::{
+    net::UdpSocket,
     ops::Range,
     thread,
     time::{Duration, Instant},
 };
 
-use overlay_lab::{figure, first_seed, full, wait_for};
+use overlay_lab::{Service, figure, first_seed, full, wait_for};
 use overlay_tests::{
-    connections::{ServiceLab, service, usage},
+    connections::{PORTS, ServiceLab, node, published, service, usage},
     support::{container, v4},
 };
 
@@ -27,11 +28,12 @@ use crate::network_policy::apply;
 /// The histories that run at the same time.
 const BATCH: u64 = 200;
 const STEP_TIME: Duration = Duration::from_millis(500);
-/// All timeouts but that of established TCP, in seconds. Ours are longer by the delay that a busy host may add.
-const NETFILTER_TIMEOUT: u64 = 2;
-const OUR_TIMEOUT: u64 = 4;
-/// Longer than both.
-const PAUSE: Duration = Duration::from_secs(OUR_TIMEOUT + 2);
+/// All timeouts but that of established TCP, in seconds: those of TCP, and those of UDP, which outlast the floods. Ours are
+/// longer by the delay that a busy host may add.
+const NETFILTER_TIMEOUTS: [u64; 2] = [2, 8];
+const OUR_TIMEOUTS: [u64; 2] = [4, 12];
+/// Longer than both for TCP.
+const PAUSE: Duration = Duration::from_secs(OUR_TIMEOUTS[0] + 2);
 
 const POLICIES: &str = r#"
 [[policy]]
@@ -44,15 +46,16 @@ allow_to = "endpoint:c 80 80/udp"
 name = "server"
 network = "blue"
 for = "endpoint:c"
-allow_from = "endpoint:a 80 80/udp"
+allow_from = "endpoint:a 80 80/udp, outside 80/udp"
 allow_to = "none"
 "#;
 
 #[test]
 fn what_survives_nf_conntrack_survives_our_table() {
     let mut site = ServiceLab::new("conndiff", 2);
-    site.lab.cluster.services.push(service("udp", history::UDP_VIP, &["c"]));
-    site.configure_with(4096, 1024, OUR_TIMEOUT);
+    let publish = vec![format!("{}:80/udp", history::UDP_PUBLISHED)];
+    site.lab.cluster.services.push(Service { publish, ..service("udp", history::UDP_VIP, &["c"]) });
+    site.configure_with(32_768, 8192, OUR_TIMEOUTS);
     site.start();
     let first = first_seed();
     let count = if full() { 2000 } else { BATCH };
@@ -77,9 +80,10 @@ fn what_survives_nf_conntrack_survives_our_table() {
 fn run(site: &mut ServiceLab, histories: &[History]) -> [Vec<world::Received>; 2] {
     site.set_backends(&["c"]);
     apply(&mut site.lab, String::new());
-    let netfilter = Netfilter::new(NETFILTER_TIMEOUT);
+    let netfilter = Netfilter::new(NETFILTER_TIMEOUTS);
     let ours = ["a", "c"].map(|name| &container(&site.lab, name).netns);
-    let mut worlds = [World::open(ours, histories), World::open(netfilter.ends(), histories)];
+    let mut worlds =
+        [World::open(ours, Some(&site.external), histories), World::open(netfilter.ends(), None, histories)];
     // From now on a TCP connection that loses its entry does not find its backend again.
     netfilter.remove_backend();
     site.set_backends(&["d"]);
@@ -89,13 +93,16 @@ fn run(site: &mut ServiceLab, histories: &[History]) -> [Vec<world::Received>; 2
     let flood = |ports: Range<u16>| {
         ports.for_each(|port| _ = neighbour.send_to(b"x", (v4(history::TCP_VIP), port)).expect("sent"));
     };
+    // It takes all the room that it can get before the first request.
+    flood(1000..10_000);
     for step in 0..STEPS {
         for world in &mut worlds {
             world.step(step);
         }
         let start = Instant::now();
         if step == FLOOD_STEP {
-            flood(20_000..60_000);
+            flood(20_000..45_000);
+            flood_from_outside(site);
         }
         thread::sleep(STEP_TIME.saturating_sub(start.elapsed()));
     }
@@ -115,7 +122,18 @@ fn run(site: &mut ServiceLab, histories: &[History]) -> [Vec<world::Received>; 2
     let ours = ours.finish();
     for host in &site.lab.hosts {
         let what = format!("the entries on {} end, for the seeds from {}", host.name, histories[0].seed);
-        wait_for(&what, 3 * PAUSE, || usage(host).established == 0);
+        wait_for(&what, 8 * PAUSE, || usage(host).established == 0);
     }
     [ours, theirs]
+}
+
+/// Opens more UDP flows than the external clients' LRU map holds.
+fn flood_from_outside(site: &ServiceLab) {
+    let flood = || {
+        for source in 1000..3500 {
+            let socket = UdpSocket::bind((node(98, 0), source)).expect("bound");
+            PORTS.for_each(|port| _ = socket.send_to(b"x", published(1, 0, port)).expect("sent"));
+        }
+    };
+    site.outside.enter(flood).expect("inside");
 }

@@ -46,6 +46,7 @@ fn fill(
     });
     assert!(usage(host).refused > refused);
     assert_eq!(host.status().expect("status")["state"], "degraded");
+    assert!(host.status().expect("status")["notes"].to_string().contains("udp_evictable"));
     assert_alive(&mut connections, "while new ones are refused");
     connections
 }

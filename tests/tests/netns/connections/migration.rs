@@ -25,7 +25,7 @@ fn at_next_stop<T>(process: &Child, work: impl FnOnce() -> T) -> T {
 #[test]
 fn connections_that_open_during_a_migration_keep_their_backends() {
     let mut site = ServiceLab::new("connmigrate", 2);
-    site.configure_with(MAX, MAX_EXTERNAL, 20 * TIMEOUT.as_secs());
+    site.configure_with(MAX, MAX_EXTERNAL, [20 * TIMEOUT.as_secs(); 2]);
     site.start();
     let (mut listeners, client) = (Listeners::new(&site.lab, PORT), site.internal.clone());
     let mut open = |port| -> Connection {
@@ -41,7 +41,7 @@ fn connections_that_open_during_a_migration_keep_their_backends() {
     site.lab.hosts[0].stop_agent().expect("stopped");
     site.lab.cluster.services[0].endpoints = vec!["b".to_owned()];
     site.lab.write_cluster().expect("written");
-    site.configure_with(2 * MAX, MAX_EXTERNAL, 20 * TIMEOUT.as_secs());
+    site.configure_with(2 * MAX, MAX_EXTERNAL, [20 * TIMEOUT.as_secs(); 2]);
     let mut upgrade = site.lab.hosts[0].overlay();
     let mut upgrade =
         upgrade.arg("upgrade").env("OVERLAY_STOP_AT", "filled,swapped").spawn().expect("started");
@@ -70,13 +70,13 @@ fn connections_that_open_during_a_migration_keep_their_backends() {
 #[test]
 fn a_udp_flow_keeps_its_verdict_in_a_larger_table() {
     let mut site = ServiceLab::new("connverdict", 2);
-    site.configure_with(MAX, MAX_EXTERNAL, 20 * TIMEOUT.as_secs());
+    site.configure_with(MAX, MAX_EXTERNAL, [20 * TIMEOUT.as_secs(); 2]);
     site.lab.cluster.policies = policy("endpoint:a", "allow_from = \"none\"");
     site.start();
     let server = container(&site.lab, "c").netns.bind_udp((addresses(3)[0], PORT)).expect("bound");
     let client = site.internal.udp((addresses(3)[0], PORT).into()).expect("a socket");
     client.send(b"subscribe").expect("sent");
-    site.configure_with(2 * MAX, MAX_EXTERNAL, 20 * TIMEOUT.as_secs());
+    site.configure_with(2 * MAX, MAX_EXTERNAL, [20 * TIMEOUT.as_secs(); 2]);
     site.lab.hosts[0].restart_agent().expect("restarted");
     server.send_to(b"x", client.local_addr().expect("bound")).expect("sent");
     client.receive(&mut [0]).expect("a reply");

@@ -324,4 +324,10 @@ problem_codes! {
     GatewayAddressed, "gateway_addressed", Note,
         "a Docker container has lately sent to its gateway, which unlike a bridge's is not the host",
         "connect to an address of the host, such as `host-gateway`; `overlay flows --denied` names the container";
+    UdpEvictable, "udp_evictable", Note,
+        "the connection table or the external clients' quota is a fifth full; from about a quarter, a flood can evict new UDP flows",
+        "if UDP matters, raise connections.max and connections.max_external; `overlay connections` lists the clients";
+    PolicyLate, "policy_late", Note,
+        "a Swarm network without `-o policy` has lately got its first policy labels, which a new task can outrun",
+        "create the network with `-o policy`, which isolates each task until its rules apply";
 }

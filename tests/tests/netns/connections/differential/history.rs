@@ -5,13 +5,15 @@ use overlay_lab::Random;
 
 /// The number of steps before the last pause. One end sends once more after it.
 pub(super) const STEPS: u8 = 20;
-/// After this step a neighbour floods the table. Half of the UDP flows have no reply by then.
+/// After this step a neighbour and an external client flood the table. Half of the UDP flows have no reply by then.
 pub(super) const FLOOD_STEP: u8 = 1;
 /// The endpoint numbers of the client, the server and its VIPs.
 pub(super) const CLIENT: u8 = 1;
 pub(super) const SERVER: u8 = 3;
 pub(super) const TCP_VIP: u8 = 100;
 pub(super) const UDP_VIP: u8 = 101;
+/// Where the nodes publish the service with `UDP_VIP`.
+pub(super) const UDP_PUBLISHED: u16 = 9080;
 
 /// What one end does in a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,11 @@ impl History {
         }
         actions.push((STEPS, below(2).into(), Action::Send));
         Self { seed, is_tcp, to, actions }
+    }
+
+    /// Whether the client is outside the overlay, and uses the published port.
+    pub(super) const fn is_external(&self) -> bool {
+        self.to == UDP_VIP && self.seed % 4 < 2
     }
 
     /// Below the ephemeral range for half of the seeds.

@@ -26,7 +26,7 @@ pub(super) struct Netfilter {
 }
 
 impl Netfilter {
-    pub(super) fn new(timeout_seconds: u64) -> Self {
+    pub(super) fn new([tcp_seconds, udp_seconds]: [u64; 2]) -> Self {
         let [client, server, router] = ["client", "server", "router"]
             .map(|name| Netns::recreate(&format!("ovt-conndiff-{name}")).expect("a namespace"));
         for (netns, device, ip) in [(&client, "client", v4(CLIENT)), (&server, "server", v4(SERVER))] {
@@ -52,9 +52,8 @@ impl Netfilter {
             router.run(&["nft", &table]).expect("applied");
         }
         for name in TIMEOUTS {
-            router
-                .sysctl(&format!("net/netfilter/nf_conntrack_{name}"), &timeout_seconds.to_string())
-                .expect("set");
+            let seconds = if name.starts_with("udp") { udp_seconds } else { tcp_seconds };
+            router.sysctl(&format!("net/netfilter/nf_conntrack_{name}"), &seconds.to_string()).expect("set");
         }
         Self { client, server, router }
     }

@@ -13,7 +13,7 @@ use etherparse::{Ipv4Header, TcpHeader};
 use overlay_common::{header::protocol, tcp};
 use overlay_lab::{Netns, inside, run};
 use overlay_tests::{
-    connections::Client,
+    connections::{Client, node},
     support::{links, v4},
     wire::{MAX_FRAME_SIZE, Wire},
 };
@@ -21,7 +21,7 @@ use rustix::net::{self, RecvFlags, SendFlags, Shutdown, SocketType, sockopt};
 
 use super::{
     super::PORT,
-    history::{Action, CLIENT, History, SERVER},
+    history::{Action, CLIENT, History, SERVER, UDP_PUBLISHED},
 };
 
 /// The offsets of the IPv4 and the TCP header in a frame.
@@ -47,7 +47,8 @@ pub(super) struct World<'h> {
 }
 
 impl<'h> World<'h> {
-    pub(super) fn open(ends: [&Netns; 2], histories: &'h [History]) -> Self {
+    /// Without `external`, all clients are at the first end.
+    pub(super) fn open(ends: [&Netns; 2], external: Option<&Client>, histories: &'h [History]) -> Self {
         let sides = ends.map(|netns| {
             // As in real time, retransmissions must come more often than the timeouts.
             netns.sysctl("net/ipv4/tcp_thin_linear_timeouts", "1").expect("set");
@@ -60,8 +61,11 @@ impl<'h> World<'h> {
         let ([client, server], at) = (ends.map(Client::new), SocketAddr::from((v4(SERVER), PORT)));
         let listener = ends[1].listen_tcp(at).expect("bound");
         let open = |history: &'h History| {
-            let (from, to) =
-                (SocketAddr::from((v4(CLIENT), history.client_port())), (v4(history.to), PORT).into());
+            let (client, ip, to) = match external.filter(|_| history.is_external()) {
+                Some(external) => (external, node(97, 0), (node(1, 0), UDP_PUBLISHED).into()),
+                None => (&client, v4(CLIENT).into(), (v4(history.to), PORT).into()),
+            };
+            let from = SocketAddr::new(ip, history.client_port());
             let sockets = if history.is_tcp {
                 [
                     client.at(from).connect(SocketType::STREAM, to),
