@@ -75,4 +75,15 @@ fn direct_routing_with_the_latest_release_has_a_note_on_port_filters() {
     direct::wait_direct(&[&lab.hosts[0], &lab.hosts[1]]).expect("direct routing");
     let status = run(lab.hosts[0].overlay().arg("status")).expect("healthy");
     assert!(status.contains("with h2, whose version cannot fall back"), "{status}");
+
+    let _listeners = [25, PORT].map(|port| listen(&container(&lab, "b").netns, port));
+    let filter =
+        "table bridge cloud { chain c { type filter hook forward priority 0; tcp dport 25 drop; }; }";
+    lab.underlay.netns.run(&["nft", filter]).expect("filtered");
+    let explain = |port: u16| {
+        lab.hosts[0].overlay().args(["explain", "a", "b", &port.to_string()]).output().expect("it runs")
+    };
+    assert!(explain(PORT).status.success(), "the control");
+    let answer = format!("{:?}", explain(25));
+    assert!(answer.contains("the switch's port filters"), "{answer}");
 }

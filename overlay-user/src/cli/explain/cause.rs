@@ -299,15 +299,17 @@ fn lost(path: &Path, evidence: &Evidence, to: &str) -> Problem {
     let loss = evidence.problem(&[ProblemCode::PacketLoss]);
     let problem = evidence.problem(&OF_PATH).or_else(|| evidence.blocked_path.clone()).or(loss);
     problem.unwrap_or_else(|| {
+        let filters = "the switch's port filters: direct routing with a node before 0.4.0 does not avoid them, but the routing mode vxlan does";
+        let filters = if path.network.routing.is_direct() { format!(", and {filters}") } else { String::new() };
         if evidence.unasked.contains(&server.node) {
             let message = format!("the probe left node {node}, and node {} cannot be asked what became of it", server.node);
-            return Problem::new("node_not_asked", message, format!("start the agent there if it is stopped, and run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}"));
+            return Problem::new("node_not_asked", message, format!("start the agent there if it is stopped, and run `overlay flows --denied --to {address}` there; if it lists nothing, check the firewall inside {to}{filters}"));
         }
         let message = format!("the probe left node {node}, and did not arrive at node {}", server.node);
         let remedy = if path.network.encrypted {
             "open WireGuard's two UDP ports between the hosts (encryption.port and the next, by default 51789 and 51790), also in their firewalls"
         } else if path.network.routing.is_direct() {
-            "check the firewalls between the two hosts, and the switch's port filters: direct routing with a node before 0.4.0 does not avoid them, but the routing mode vxlan does"
+            &format!("check the firewalls between the two hosts{filters}")
         } else {
             "check the firewalls between the two hosts, and run `overlay check`"
         };
