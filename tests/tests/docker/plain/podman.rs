@@ -9,7 +9,8 @@ use crate::cli::wait_reported;
 /// Needs the network shop with the container `db` on the first host.
 pub(super) fn several_networks(site: &ComposeLab) -> Result<()> {
     let create = "podman network create -d overlay -o dns=true -o publish=true";
-    site.sh(1, &format!("{create} front; {create} --dns {RESOLVER} back"))?;
+    let printed = site.sh(1, &format!("exec 2>&1; {create} front; {create} --dns {RESOLVER} back"))?;
+    ensure!(printed.matches("`podman run --dns` has no effect").count() == 1, "{printed}");
     site.podman_run("--network front --name both --hostname both -p 8085:80", "web")?;
     for change in ["network connect back", "network disconnect front", "network connect shop", "restart -t 0"]
     {
