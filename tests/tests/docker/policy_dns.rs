@@ -1,4 +1,4 @@
-//! The DNS queries of a service that may open no connection, and the manual's remedy.
+//! What the rules of a service miss is reported: its DNS queries, and the first moment in a network without `-o policy`.
 
 use std::{fs, iter, net::UdpSocket};
 
@@ -10,7 +10,7 @@ use overlay_lab::{
 };
 
 use crate::{
-    cli::{is_ours, status_field, wait_reported},
+    cli::{is_ours, overlay, status_field, wait_reported},
     egress::allow,
     scenario::{NET, swarm},
 };
@@ -55,5 +55,21 @@ fn dockerd_forwards_queries_unless_the_service_names_a_denied_resolver() -> Resu
     ensure!(!seen.contains("remedy"), "{seen:?}");
     wait_reported(other, "notes", &["labelled", "DNS queries"])?;
     ensure!(!status_field(other, "notes")?.contains("remedy"));
-    Ok(())
+
+    for (name, allowed, is_warned) in [("closed", "none", true), ("open", "outside 53/udp", false)] {
+        let add =
+            ["policy", "add", name, "--network", NET, "--for", "service:control", "--allow-to", allowed];
+        let added = overlay(other, &add)?;
+        ensure!(added.to_string().contains("DNS queries") == is_warned, "{added}");
+    }
+
+    ensure!(!status_field(other, "notes")?.contains("policy_late"), "control");
+    lab.network_create("unguarded", &[])?;
+    lab.service_create(
+        "first",
+        "unguarded",
+        &["--label=overlay.allow-from=none"],
+        &[BUSYBOX, "sleep", "600"],
+    )?;
+    wait_reported(other, "notes", &["policy_late", "unguarded"])
 }

@@ -17,6 +17,7 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("binding", binding),
             ("icc", icc),
             ("first_packet", first_packet),
+            ("connected", connected),
             ("docker_user", docker_user),
             ("ipv6_clients", ipv6_clients),
             ("replicas", replicas),
@@ -106,6 +107,31 @@ fn first_packet(site: &ComposeLab) -> Result<()> {
     let summary = site.sh(0, "grep transmitted pings")?;
     ensure!(summary.contains(" 0 received"), "{summary}");
     site.prints(0, "docker exec shop-web-1 sh -c '(echo PING; sleep 1) | timeout 2 nc db 6379'", "PONG")
+}
+
+/// `docker network connect` attaches a network's first labelled container, which runs or has stopped.
+fn connected(site: &ComposeLab) -> Result<()> {
+    site.sh(0, "docker network create bridged; docker run -d --name late --network bridged --label overlay.allow-from='any 6379' redis")?;
+    for (net, before) in [("10.71.0", "true"), ("10.72.0", "docker stop -t 0 late")] {
+        let name = format!("n{}", net.replace('.', "-"));
+        let summary = site.sh(
+            0,
+            &format!(
+                "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf --subnet {net}.0/24 {name}
+            docker run -d --name {name} --network {name} nginx; {before}
+            inside=\"nsenter -n -t $(docker inspect -f '{{{{.State.Pid}}}}' {name})\"
+            $inside sh -c 'echo 10 > /proc/sys/net/ipv4/neigh/eth0/retrans_time_ms'
+            $inside ping -i 0.002 {net}.250 > pings 2>&1 &
+            docker network connect --ip {net}.250 {name} late; docker start late
+            sleep 1; kill -INT $!; wait; grep transmitted pings"
+            ),
+        )?;
+        ensure!(summary.contains(" 0 received"), "after `{before}`: {summary}");
+        let control =
+            format!("docker exec {name} sh -c '(echo PING; sleep 1) | timeout 2 nc {net}.250 6379'");
+        site.prints(0, &control, "PONG")?;
+    }
+    Ok(())
 }
 
 fn docker_user(site: &ComposeLab) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Protects the first container with policy labels from its first packet.
 //!
 //! A network isolates its starting containers once one has had rules. The engine does not say whose endpoint it creates,
-//! but it lists the containers that are about to start.
+//! but it lists the containers that may be about to start, and it locks a running one while it connects that to a network.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use tokio::time::timeout;
 use super::{Driver, DriverResult, Scope, driver_error, engine_state::LIST_TIMEOUT};
 use crate::{
     agent::AgentApi,
-    engine::EngineError,
+    engine::{Container, EngineError},
     identity::has_rules,
     requests::ICC,
     store::{Network, PendingDelete},
 };
 
-/// How long to wait for an engine that may be starting.
+/// How long to wait for an engine that may be starting, and for a container that may be locked.
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<A: AgentApi> Driver<A> {
@@ -61,17 +61,25 @@ impl<A: AgentApi> Driver<A> {
     }
 
     async fn expects_rules(&self, id: &str) -> Result<bool, EngineError> {
-        for mut container in self.engine.containers(&["created"]).await? {
-            if container.labels.is_empty() {
-                continue;
-            }
+        let mut containers = self.engine.containers(&["created", "exited", "running", "paused"]).await?;
+        containers.retain(|container| !container.labels.is_empty());
+        if containers.is_empty() {
+            return Ok(false);
+        }
+        let networks = self.engine.networks().await?;
+        for mut container in containers {
             container.set_inherited(&self.engine.image_labels(&container.image).await.unwrap_or_default());
             if has_rules(&container)
-                && self.engine.networks().await?.get(id).is_some_and(|it| container.is_in(id, &it.name))
+                && (networks.get(id).is_some_and(|it| container.is_in(id, &it.name))
+                    || container.is_running && self.is_locked(&container).await)
             {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    async fn is_locked(&self, container: &Container) -> bool {
+        timeout(START_TIMEOUT, self.engine.settings(container)).await.is_err()
     }
 }

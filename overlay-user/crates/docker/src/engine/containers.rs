@@ -62,6 +62,7 @@ pub(crate) struct Container {
     /// The ID of its image.
     pub(crate) image: String,
     pub(crate) has_exited: bool,
+    pub(crate) is_running: bool,
     /// The names and IDs of its networks, also while it has no endpoints.
     pub(crate) configured_networks: BTreeSet<String>,
     /// Its labels, including those of its image.
@@ -153,6 +154,7 @@ impl Container {
                 .filter_map(|mount| mount.source.as_ref())
                 .any(|path| path.ends_with("/docker.sock")),
             has_exited: container.state == Some(ContainerSummaryStateEnum::EXITED),
+            is_running: status.starts_with("Up"),
             is_unhealthy: status.ends_with("(unhealthy)"),
             is_waiting: status.ends_with("(health: starting)") || status.ends_with("(Paused)"),
             stack: service

@@ -7,9 +7,15 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
+use overlay_model::problem::{Problem, ProblemCode};
+use overlay_util::words::quoted;
 
 use self::plan::{Plan, Swarm, refusal};
 pub(crate) use self::plan::{forwarded_queries, is_audited, is_like_rule_label, read_rules};
@@ -17,12 +23,29 @@ use crate::{
     agent::{AgentApi, AgentError},
     driver::Driver,
     engine::{NetworkSpec, Networks},
-    runner::{Job, Next, Turn},
+    runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::SwarmView,
 };
 
+/// How long `status` notes that a network's first rules may have come after its tasks.
+const NOTE_TIME: Duration = Duration::from_mins(5);
+
 #[derive(Default)]
-pub(super) struct Policies;
+pub(super) struct Policies {
+    /// When each network was last in `Plan::unguarded`.
+    unguarded_at: BTreeMap<String, Instant>,
+}
+
+impl Policies {
+    fn notes(&mut self, unguarded: &BTreeSet<&str>, now: Instant) -> impl Iterator<Item = Problem> {
+        self.unguarded_at.extend(unguarded.iter().map(|name| ((*name).to_owned(), now)));
+        self.unguarded_at.retain(|_, at| now < *at + NOTE_TIME);
+        self.unguarded_at.keys().map(|name| {
+            let message = format!("network {} has got its first policy labels, and tasks that started with them may have been open for a moment", quoted(name));
+            Problem::new(ProblemCode::PolicyLate, message)
+        })
+    }
+}
 
 impl Job for Policies {
     const TASK: &str = "apply the services' policy labels";
@@ -42,7 +65,10 @@ impl Job for Policies {
             agent.networks().await?.into_iter().map(|network| network.name).collect();
         let existing = agent.policies().await?;
         let swarm = Swarm { services: &view.services.specs, networks: &networks, ours: &ours };
-        let Plan { puts, mut stale, mut problems } = swarm.plan(&existing);
+        let Plan { puts, mut stale, unguarded, mut problems } = swarm.plan(&existing);
+        self.unguarded_at
+            .retain(|name, _| networks.values().any(|it| it.name == *name && !it.options.policy));
+        problems.extend(self.notes(&unguarded, Instant::now()));
         if stale.iter().any(|policy| policy.text.has_rules()) {
             // The tasks of a removed service keep their rules until they have stopped.
             let tasks = agent
@@ -77,6 +103,6 @@ impl Job for Policies {
             }
         }
         turn.report(problems);
-        Ok(Next::OnChange)
+        Ok(if self.unguarded_at.is_empty() { Next::OnChange } else { Next::After(RESYNC_INTERVAL) })
     }
 }

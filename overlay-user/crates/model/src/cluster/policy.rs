@@ -131,6 +131,18 @@ pub enum Ports {
 }
 
 impl Policy {
+    /// Whether its enforced egress rules deny DNS queries.
+    pub fn denies_dns(&self) -> bool {
+        let is_dns =
+            |ports: &Ports| matches!(ports, Ports::Range(Protocol::Udp, range) if range.contains(&53));
+        let covers = |rule: &Rule| {
+            rule.ports.iter().any(is_dns)
+                || rule.ports.is_empty() && matches!(rule.peer, Peer::Any | Peer::Outside)
+        };
+        let Rules { deny, allow } = &self.egress;
+        !self.audit && (deny.iter().any(covers) || allow.as_ref().is_some_and(|all| !all.iter().any(covers)))
+    }
+
     /// A policy that denies all traffic of some endpoints.
     pub fn isolating(network: &str, subjects: Selector) -> Self {
         let closed = || {

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::types::{PolicyCreate, PolicyInfo};
 use overlay_model::{
-    cluster::{
-        PUBLISH_LABEL, Protocol,
-        policy::{Peer, PolicyText, Ports, Rule},
-    },
+    cluster::{PUBLISH_LABEL, policy::PolicyText},
     problem::{Problem, ProblemCode},
 };
 use overlay_util::words::{list, quoted, suggestion};
@@ -33,6 +30,8 @@ pub(super) struct Plan<'s> {
     pub(super) puts: Vec<(&'s str, PolicyCreate)>,
     /// The policies that no service needs.
     pub(super) stale: Vec<&'s PolicyInfo>,
+    /// The names of the networks that get their first rules, and until then do not isolate a starting task.
+    pub(super) unguarded: BTreeSet<&'s str>,
     pub(super) problems: Vec<Problem>,
 }
 
@@ -60,20 +59,17 @@ impl<'s> Swarm<'s> {
                 desired.push((name.as_str(), put));
             }
         }
-        let of_users = existing.iter().filter(|policy| !policy.managed).map(|policy| &policy.text);
-        let with_rules =
-            desired.iter().map(|(_, put)| &put.text).chain(of_users).filter(|text| text.has_rules());
+        // The rules of a removed service guard its network until its tasks have stopped.
+        let with_rules = existing.iter().map(|policy| &policy.text).filter(|text| text.has_rules());
         let mut guarded: BTreeSet<String> = with_rules.map(|text| text.network.clone()).collect();
         guarded.extend(
             self.networks.iter().filter(|(_, network)| network.options.policy).map(|(id, _)| id.clone()),
         );
-        // The rules of a removed service guard its network until its tasks have stopped.
-        guarded.extend(
-            existing
-                .iter()
-                .filter(|policy| policy.text.has_rules())
-                .map(|policy| policy.text.network.clone()),
-        );
+        let with_rules = desired.iter().map(|(_, put)| &put.text).filter(|text| text.has_rules());
+        let first = with_rules.clone().filter(|text| !text.audit && !guarded.contains(&text.network));
+        plan.unguarded =
+            first.filter_map(|text| Some(self.networks.get(&text.network)?.name.as_str())).collect();
+        guarded.extend(with_rules.map(|text| text.network.clone()));
         desired.retain(|(_, put)| guarded.contains(&put.text.network));
         let names: BTreeSet<&str> = desired.iter().map(|(_, put)| put.name.as_str()).collect();
         plan.stale = existing
@@ -165,14 +161,8 @@ impl<'s> Swarm<'s> {
 
 /// Reports rules that deny DNS to an `owner` without its own resolvers. dockerd forwards its queries from the host.
 pub(crate) fn forwarded_queries(owner: &str, text: &PolicyText) -> Option<Problem> {
-    let rules = PolicyText { subjects: "any".to_owned(), ..text.clone() }.parse(None).ok()?.egress;
-    let is_dns = |ports: &Ports| matches!(ports, Ports::Range(Protocol::Udp, range) if range.contains(&53));
-    let covers = |rule: &Rule| {
-        rule.ports.iter().any(is_dns)
-            || rule.ports.is_empty() && matches!(rule.peer, Peer::Any | Peer::Outside)
-    };
-    let is_denied = rules.deny.iter().any(covers) || rules.allow.is_some_and(|all| !all.iter().any(covers));
-    (is_denied && !text.audit).then(|| {
+    let policy = PolicyText { subjects: "any".to_owned(), ..text.clone() }.parse(None).ok()?;
+    policy.denies_dns().then(|| {
         let message =
             format!("the egress rules of {owner} do not cover the DNS queries that dockerd forwards");
         Problem::new(ProblemCode::PolicyBypassed, message)

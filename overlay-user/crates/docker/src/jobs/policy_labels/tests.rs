@@ -163,3 +163,11 @@ fn a_network_with_a_proxy_isolates_its_other_services() {
     let (_, problems) = apply(service(&["proxied"], &[("policy", "audit")]), &mut Vec::new());
     assert!(problems.contains("is not isolated from other stacks"), "{problems}");
 }
+
+#[test]
+fn the_first_labels_of_a_network_are_noted_for_five_minutes() {
+    let (mut job, start) = (Policies::default(), Instant::now());
+    assert_eq!(job.notes(&["shop"].into(), start).count(), 1);
+    let later = [299, 300].map(|seconds| job.notes(&[].into(), start + Duration::from_secs(seconds)).count());
+    assert_eq!(later, [1, 0]);
+}
