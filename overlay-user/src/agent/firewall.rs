@@ -179,7 +179,7 @@ impl Firewall {
         }
         let cause = health.problem(ProblemCode::Host).or_else(|| health.problem(ProblemCode::Firewall));
         let reason = cause.map_or("see `overlay status`", |problem| &problem.message);
-        let network = quoted(network.label.as_ref().unwrap_or(&network.name));
+        let network = quoted(network.display_name());
         Err(ApiError::unavailable(format!(
             "containers of {network} have no egress through this host: {reason}"
         )))

@@ -16,19 +16,32 @@ use overlay_util::words::{list, quoted};
 /// How long the note stays after a counter was found to have risen.
 const LIFETIME: Duration = Duration::from_mins(5);
 
-/// Each network's `for_gateway` counter, and when that value was first read.
 #[derive(Debug, Default)]
-pub(super) struct GatewayDrops(BTreeMap<Vni, (u64, Instant)>);
+pub(super) struct GatewayDrops {
+    /// Each network's `for_gateway` counter. It survives restarts, so its first value says nothing about the present.
+    counts: Option<BTreeMap<Vni, u64>>,
+    risen_at: BTreeMap<Vni, Instant>,
+}
 
 impl GatewayDrops {
-    pub(super) fn note(&mut self, state: &State, drops: &[DropCount]) -> Option<Problem> {
-        let (recent, cluster) = (self.update(drops, Instant::now()), state.cluster()?);
+    /// After the first call, the counters are read only while the node has Docker containers.
+    pub(super) fn note(
+        &mut self,
+        state: &State,
+        read: impl FnOnce() -> Option<Vec<DropCount>>,
+    ) -> Option<Problem> {
+        let cluster = state.cluster()?;
         let local = state.bindings().filter_map(|(id, _)| cluster.endpoints.get(id));
-        let names: BTreeSet<_> = local
+        let mut networks = local
             .filter(|endpoint| endpoint.is_dockers())
             .filter_map(|endpoint| cluster.networks.get(endpoint.network.as_str()))
-            .filter(|network| recent.contains(&network.vni))
-            .map(|network| quoted(network.label.as_ref().unwrap_or(&network.name)))
+            .peekable();
+        if networks.peek().is_some() || self.counts.is_none() {
+            self.update(&read()?, Instant::now());
+        }
+        let names: BTreeSet<_> = networks
+            .filter(|network| self.risen_at.contains_key(&network.vni))
+            .map(|network| quoted(network.display_name()))
             .collect();
         let message = format!(
             "the gateway of network {} has refused packets: unlike a bridge's, it is not the host",
@@ -37,17 +50,15 @@ impl GatewayDrops {
         (!names.is_empty()).then(|| Problem::new(ProblemCode::GatewayAddressed, message))
     }
 
-    /// Records the counters, and returns the networks whose counter has risen lately.
-    fn update(&mut self, drops: &[DropCount], now: Instant) -> BTreeSet<Vni> {
-        let before = std::mem::take(&mut self.0);
-        for drop in
-            drops.iter().filter(|drop| drop.reason == DropReason::ForGateway.name() && drop.count != 0)
-        {
-            let Some(vni) = drop.vni else { continue };
-            let unchanged = before.get(&vni).filter(|(count, _)| *count == drop.count);
-            self.0.insert(vni, unchanged.copied().unwrap_or((drop.count, now)));
+    fn update(&mut self, drops: &[DropCount], now: Instant) {
+        let own = drops.iter().filter(|drop| drop.reason == DropReason::ForGateway.name());
+        let counts: BTreeMap<_, _> = own.filter_map(|drop| Some((drop.vni?, drop.count))).collect();
+        if let Some(before) = &self.counts {
+            let risen = counts.iter().filter(|(vni, count)| *count > before.get(vni).unwrap_or(&0));
+            self.risen_at.extend(risen.map(|(vni, _)| (*vni, now)));
         }
-        self.0.iter().filter(|(_, (_, since))| now < *since + LIFETIME).map(|(vni, _)| *vni).collect()
+        self.risen_at.retain(|_, at| now < *at + LIFETIME);
+        self.counts = Some(counts);
     }
 }
 
@@ -60,8 +71,10 @@ mod tests {
         let (mut drops, start) = (GatewayDrops::default(), Instant::now());
         let mut is_named = |reason: DropReason, count, seconds| {
             let counter = DropCount { reason: reason.name(), vni: Some(Vni::FIRST), count };
-            !drops.update(&[counter], start + Duration::from_secs(seconds)).is_empty()
+            drops.update(&[counter], start + Duration::from_secs(seconds));
+            !drops.risen_at.is_empty()
         };
+        assert!(!is_named(DropReason::ForGateway, 7, 0), "drops before the agent started");
         assert!(!is_named(DropReason::NotRouted, 1, 0));
         let steps = [(0, 0), (1, 0), (1, 299), (1, 300), (2, 301)];
         let named = steps.map(|(count, seconds)| is_named(DropReason::ForGateway, count, seconds));

@@ -267,6 +267,11 @@ impl Cluster {
 }
 
 impl Network {
+    /// The name that users know it by.
+    pub fn display_name(&self) -> &str {
+        self.label.as_ref().unwrap_or(&self.name)
+    }
+
     /// The subnet that contains `ip`.
     pub fn subnet_of(&self, ip: IpAddr) -> Option<&IpNet> {
         self.subnets.iter().find(|subnet| subnet.contains(&ip))

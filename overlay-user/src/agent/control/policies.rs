@@ -129,7 +129,7 @@ fn check_egress(policy: &Policy, network: &Network) -> ApiResult<()> {
     if is_dockers && !network.egress && !network.internal && !policy.egress.is_empty() {
         return Err(ApiError::conflict(format!(
             "the containers of network {} bypass egress rules through docker_gwbridge; leave out --allow-to and --deny-to, or create the network with -o egress or -o internal",
-            quoted(network.label.as_ref().unwrap_or(&network.name))
+            quoted(network.display_name())
         )));
     }
     Ok(())

@@ -36,7 +36,7 @@ impl<'c> Names<'c> {
 
     pub(super) fn network(&self, vni: u32) -> Option<String> {
         match self.networks.get(&vni) {
-            Some(network) => Some(network.label.as_ref().unwrap_or(&network.name).clone()),
+            Some(network) => Some(network.display_name().to_owned()),
             None => Vni::new(vni).ok().map(|vni| format!("vni {vni}")),
         }
     }

@@ -100,7 +100,7 @@ impl UnderlayManager {
             return;
         };
         let conflict = |network: &Network| {
-            let name = quoted(network.label.as_ref().unwrap_or(&network.name));
+            let name = quoted(network.display_name());
             Some(format!("network {name}: {}", overlapping(&routes, &network.subnets)?))
         };
         let conflicts: Vec<_> = networks.into_iter().filter_map(conflict).collect();

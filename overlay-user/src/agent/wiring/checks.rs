@@ -39,12 +39,18 @@ impl Part for Checks {
         agent.underlay.check_routes(&agent.state, &*agent.host, &mut agent.health);
         agent.check_device_conflicts();
         agent.check_connections();
+        agent.check_gateways();
         agent.remove_rule_hits();
         agent.health.save_history();
     }
 }
 
 impl Agent {
+    pub(super) fn check_gateways(&mut self) {
+        let note = self.gateway_drops.note(&self.state, || self.reconciler.datapath.drops().ok());
+        self.health.update(ProblemCode::GatewayAddressed, note);
+    }
+
     /// Records the results of the engine's health checks.
     pub(in crate::agent) async fn check_engine(&mut self) {
         if self.engine.capabilities().pod_network.is_some() {

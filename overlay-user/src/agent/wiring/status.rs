@@ -35,14 +35,13 @@ impl Agent {
         let programs = self.reconciler.datapath.programs()?;
         let connections = self.reconciler.datapath.usage()?;
         self.check_usage(connections);
-        let gateway = self.gateway_drops.note(&self.state, &self.reconciler.datapath.drops()?);
+        self.check_gateways();
         let (notes, problems) = self.findings();
         let state = &self.state;
         let (underlay, error, cluster) = (state.underlay(), state.source_error(), state.cluster());
         let own_notes = report::subnet_notes(state)
             .chain(state.direct_notes())
             .chain(direct::unverified_nodes(state, self.underlay.probes()))
-            .chain(gateway)
             .chain(state.policy_notes())
             .chain(self.health.lost_edits())
             .chain(self.dns.notes(state, self.endpoints.bindings()))

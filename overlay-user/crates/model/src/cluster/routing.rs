@@ -90,7 +90,7 @@ impl Network {
 
     /// Its subnets, if it requests direct routing.
     pub(crate) fn direct_subnets(&self) -> Option<DirectSubnets<'_>> {
-        let label = self.label.as_ref().unwrap_or(&self.name);
+        let label = self.display_name();
         self.routing.is_direct().then_some(DirectSubnets { name: &self.name, label, subnets: &self.subnets })
     }
 }

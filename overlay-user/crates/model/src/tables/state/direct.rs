@@ -124,7 +124,7 @@ impl State {
     pub fn direct_notes(&self) -> impl Iterator<Item = Problem> {
         self.networks().filter_map(|network| {
             let reason = self.direct.refused.get(&network.name)?;
-            let name = quoted(network.label.as_ref().unwrap_or(&network.name));
+            let name = quoted(network.display_name());
             let effect = if network.is_translated() { "is not routed directly" } else { "uses only VXLAN" };
             Some(Problem::new(ProblemCode::DirectRouting, format!("network {name} {effect}: {reason}")))
         })

@@ -163,7 +163,7 @@ impl State {
         let user = self.underlay()?.foreign_vnis.get(&network.vni)?;
         let message = format!(
             "network {} and {user} both have VNI {}, so they are not isolated from each other",
-            quoted(network.label.as_ref().unwrap_or(&network.name)),
+            quoted(network.display_name()),
             network.vni
         );
         Some(Problem::new(ProblemCode::VniConflict, message))

@@ -77,7 +77,7 @@ impl State {
                 || !peers(endpoint).is_disjoint(&peers(other));
             // A network's option `proxy` restricts a service only there.
             let is_by_operator = policy.subjects != Selector::Unidentified && name.parse::<ServiceId>().is_err();
-            let (name, container, network) = (quoted(name), shown(endpoint), quoted(network.label.as_ref().unwrap_or(&network.name)));
+            let (name, container, network) = (quoted(name), shown(endpoint), quoted(network.display_name()));
             let message = format!("policy {name} does not cover connections {word} container {container} through network {network}");
             let fix = format!("add a policy for its endpoint there; `--allow-{word} any` keeps it open");
             (is_way_around && is_by_operator).then(|| Problem::new(ProblemCode::PolicyIncomplete, message).with_fix(fix))
