@@ -302,7 +302,7 @@ stage!(
 #[inline(always)]
 fn reached_limit(config: &ConntrackConfig, ifindex: u32, flags: u16, room: Room) -> Option<usize> {
     let (usage, is_external) = (CT_USAGE.get(0)?, flags & Connection::EXTERNAL != 0);
-    let halvings = room as u32 - Room::Whole as u32;
+    let halvings = (room as u64 - Room::Whole as u64) as u32;
     if let Some(limit) = config.reached_fraction(usage, is_external.into(), halvings) {
         return Some(limit);
     }
