@@ -191,10 +191,8 @@ fn a_full_table_refuses_new_connections_until_one_closes() {
     assert!(is_open(&kernel, 2) && is_open(&kernel, 4));
 }
 
-#[test]
-fn a_flow_is_dropped_once_connections_hold_every_source_port() {
-    let mut kernel = kernel(&[REMOTE]);
-    connect(&kernel, 1);
+/// Copies the only assured connection to each source port that can be allocated.
+fn hold_every_source_port(kernel: &mut Kernel) {
     let mut entries = kernel.services.assured.iter().map_while(Result::ok);
     let (mut key, mut original) =
         entries.find(|(_, entry)| !entry.has(Connection::REPLY)).expect("a connection");
@@ -210,6 +208,22 @@ fn a_flow_is_dropped_once_connections_hold_every_source_port() {
             kernel.services.assured.insert(key, entry, 0).expect("CONNECTIONS");
         }
     }
+}
+
+#[test]
+fn unanswered_flows_give_up_a_source_port() {
+    let mut kernel = kernel(&[REMOTE]);
+    sent(&kernel, &udp(&OWN, &SERVICE, (1, 80)));
+    hold_every_source_port(&mut kernel);
+    let port = source_port(&sent(&kernel, &udp(&OWN, &SERVICE, (2000, 80))));
+    assert_eq!(delivered(&kernel, &udp(&REMOTE, &OWN, (80, port))), udp(&SERVICE, &OWN, (80, 2000)));
+}
+
+#[test]
+fn a_flow_is_dropped_once_connections_hold_every_source_port() {
+    let mut kernel = kernel(&[REMOTE]);
+    connect(&kernel, 1);
+    hold_every_source_port(&mut kernel);
     kernel.refuses(&tcp(&OWN, &SERVICE, (2000, 80), "S"), DropReason::NoSourcePort);
     sent(&kernel, &tcp(&OWN, &SERVICE, (1000, 80), "S"));
 }

@@ -18,7 +18,7 @@ use crate::{
 
 /// How many source ports are tried: the client's own, then pseudo-random ones.
 const ATTEMPTS: u64 = 32;
-/// From this attempt on, a port is taken from a flow that is not assured, so that a flood cannot hold them all.
+/// From this attempt on, a port is taken from a flow that is not established, so that a flood cannot hold them all.
 const FIRST_EVICTING: u64 = 24;
 /// The lowest port that is allocated.
 const FIRST_PORT: u32 = 1024;
@@ -274,6 +274,7 @@ impl Tracking {
             && new.has(Connection::PICKED_UP)
             && held.has(Connection::RETURN_PATH);
         has_moved
+            || attempt >= FIRST_EVICTING && held.progress.state == Progress::NEW
             || held.progress.state == Progress::RESET && !new.has(Connection::PICKED_UP)
             || held.progress.is_closed() && held.progress.idle(self.now) > LINGER
             || held.is_expired(protocol, &config.timeouts, self.now)
