@@ -12,13 +12,14 @@ use tokio::time::timeout;
 use super::{Driver, DriverResult, Scope, driver_error, engine_state::LIST_TIMEOUT};
 use crate::{
     agent::AgentApi,
-    engine::{Container, EngineError},
+    engine::EngineError,
     identity::has_rules,
+    jobs::is_like_rule_label,
     requests::ICC,
     store::{Network, PendingDelete},
 };
 
-/// How long to wait for an engine that may be starting, and for a container that may be locked.
+/// How long to wait for an engine that may be starting.
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<A: AgentApi> Driver<A> {
@@ -55,14 +56,15 @@ impl<A: AgentApi> Driver<A> {
     /// An engine that is starting serves no list, and restarts only containers that have run before.
     async fn may_expect_rules(&self, id: &str) -> bool {
         let is_serving = self.snapshot.host_events.current().is_some();
-        let listed =
-            timeout(if is_serving { LIST_TIMEOUT } else { START_TIMEOUT }, self.expects_rules(id)).await;
+        let limit = if is_serving { LIST_TIMEOUT } else { START_TIMEOUT };
+        let listed = timeout(limit, self.expects_rules(id, limit / 2)).await;
         listed.ok().and_then(Result::ok).unwrap_or(is_serving)
     }
 
-    async fn expects_rules(&self, id: &str) -> Result<bool, EngineError> {
+    /// A container counts as locked if inspecting it takes longer than `patience`.
+    async fn expects_rules(&self, id: &str, patience: Duration) -> Result<bool, EngineError> {
         let mut containers = self.engine.containers(&["created", "exited", "running", "paused"]).await?;
-        containers.retain(|container| !container.labels.is_empty());
+        containers.retain(|container| container.labels.iter().any(|key| is_like_rule_label(key)));
         if containers.is_empty() {
             return Ok(false);
         }
@@ -71,15 +73,12 @@ impl<A: AgentApi> Driver<A> {
             container.set_inherited(&self.engine.image_labels(&container.image).await.unwrap_or_default());
             if has_rules(&container)
                 && (networks.get(id).is_some_and(|it| container.is_in(id, &it.name))
-                    || container.is_running && self.is_locked(&container).await)
+                    || container.is_running
+                        && timeout(patience, self.engine.settings(&container)).await.is_err())
             {
                 return Ok(true);
             }
         }
         Ok(false)
-    }
-
-    async fn is_locked(&self, container: &Container) -> bool {
-        timeout(START_TIMEOUT, self.engine.settings(container)).await.is_err()
     }
 }
