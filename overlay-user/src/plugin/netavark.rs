@@ -4,6 +4,7 @@
 //! subcommands of `overlay` itself.
 
 mod network;
+mod resolvers;
 
 use std::{
     ffi::OsString,
@@ -84,7 +85,15 @@ async fn create() -> Result<Value> {
 
 async fn setup(netns: &str) -> Result<Value> {
     let exec: Exec = decode(&read_input()?)?;
-    let attached = exec.request(netns)?.attach(&exec.network.agent(), &enter(netns)?).await?;
+    let (mut request, container, agent) = (exec.request(netns)?, enter(netns)?, exec.network.agent());
+    // As in aardvark-dns, a container's resolvers replace those of its network.
+    if agent.network(&request.network).await?.dns {
+        let own = resolvers::of_container(&exec.container_id).await;
+        if !own.is_empty() {
+            request.resolvers = own;
+        }
+    }
+    let attached = request.attach(&agent, &container).await?;
     let subnets: Vec<_> =
         attached.addresses().map(|(ipnet, gateway)| json!({ "ipnet": ipnet, "gateway": gateway })).collect();
     let interface = json!({ "mac_address": attached.endpoint.mac, "subnets": subnets });

@@ -19,10 +19,9 @@ use overlay_lab::{
     docker::{BUSYBOX, CONVERGE_TIMEOUT, Container, DockerLab, Engine, resolve},
     inside, until,
 };
-use serde_json::Value;
 
 use crate::{
-    cli::{is_ours, status_field, text, wait_reported},
+    cli::{is_ours, wait_reported},
     egress::client_address,
     external::{answering_swarm, external_client, wait_published, wait_refused},
     operation::unused_address,
@@ -222,13 +221,7 @@ fn ingress_rules(lab: &DockerLab, web: &Container, other: &Container) -> Result<
     ensure!(tasks.contains(&format!("\"{next}/")), "control: no task has {next}");
     ensure!(!was_reached, "the mesh reaches a task that has just started");
     wait_published(lab, 8080)?;
-    until("only the first label is noted", 2 * CONVERGE_TIMEOUT, || {
-        for engine in &lab.engines {
-            let notes: Vec<Value> = serde_json::from_str(&status_field(engine, "notes")?)?;
-            ensure!(notes.iter().all(|note| text(note, "code") == "policy_late"), "{notes:?}");
-        }
-        Ok(())
-    })
+    lab.engines.iter().try_for_each(|engine| wait_reported(engine, "notes", &[]))
 }
 
 /// Connects to a task as the first node's load balancer would.

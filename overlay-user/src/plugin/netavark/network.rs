@@ -77,12 +77,6 @@ impl Network {
                 agent.client.post("/v1/networks", &self.definition(&taken)?, &[], ATTACH_TIMEOUT).await?
             }
         };
-        // Podman leaves a container's resolvers to netavark, which does not pass them to plugins.
-        if network.dns && self.network_dns_servers.is_empty() {
-            eprintln!(
-                "overlay: `podman run --dns` has no effect in this network; give --dns to `podman network create` instead"
-            );
-        }
         self.subnets = subnets(&network).collect();
         self.ipv6_enabled = self.subnets.iter().any(|own| own.subnet.addr().is_ipv6());
         self.internal = network.internal;

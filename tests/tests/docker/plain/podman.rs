@@ -9,8 +9,7 @@ use crate::cli::wait_reported;
 /// Needs the network shop with the container `db` on the first host.
 pub(super) fn several_networks(site: &ComposeLab) -> Result<()> {
     let create = "podman network create -d overlay -o dns=true -o publish=true";
-    let printed = site.sh(1, &format!("exec 2>&1; {create} front; {create} --dns {RESOLVER} back"))?;
-    ensure!(printed.matches("`podman run --dns` has no effect").count() == 1, "{printed}");
+    site.sh(1, &format!("{create} front; {create} --dns {RESOLVER} back"))?;
     site.podman_run("--network front --name both --hostname both -p 8085:80", "web")?;
     for change in ["network connect back", "network disconnect front", "network connect shop", "restart -t 0"]
     {
@@ -20,12 +19,31 @@ pub(super) fn several_networks(site: &ComposeLab) -> Result<()> {
     }
     site.prints(1, "podman exec both getent hosts db.dns.podman", "10.60.0.")?;
 
-    // The host's resolver is gone, and the network has its own.
+    // The host's resolver is gone, and the network or the container has its own.
     site.sh(1, "echo nameserver 127.0.0.9 > /etc/resolv.conf")?;
-    for (network, expected) in [("back", "<192.0.2.80>"), ("front", "<>")] {
-        site.podman_run(&format!("--network {network} --name {network}"), "web")?;
-        let lookup = format!("podman exec {network} getent hosts www.example.test");
-        site.prints(1, &format!("echo \"<$({lookup} | cut -d' ' -f1)>\""), expected)?;
+    let resolves = |name: &str, expected: &str| {
+        let lookup = format!("podman exec {name} getent hosts www.example.test");
+        site.prints(1, &format!("echo \"<$({lookup} | cut -d' ' -f1)>\""), expected)
+    };
+    for (name, flags, expected) in [
+        ("back", "back", "<192.0.2.80>"),
+        ("front", "front", "<>"),
+        ("own", &format!("front --dns {RESOLVER}"), "<192.0.2.80>"),
+        ("replaced", "back --dns 127.0.0.9", "<>"),
+    ] {
+        site.podman_run(&format!("--name {name} --network {flags}"), "web")?;
+        resolves(name, expected)?;
+    }
+    site.sh(1, &format!(r#"printf '[containers]\ndns_servers = ["{RESOLVER}"]' > /run/dns.conf"#))?;
+    site.sh(1, "export CONTAINERS_CONF_OVERRIDE=/run/dns.conf; podman restart -t 0 replaced")?;
+    resolves("replaced", "<192.0.2.80>")?;
+    site.sh(1, r#"echo '{"default":[{"type":"insecureAcceptAnything"}]}' > /etc/containers/policy.json"#)?;
+    let image = "tar -chC / bin/busybox | podman import - busybox";
+    let pod = "--infra-image busybox --infra-command '/bin/busybox true' --share net --share-parent=false --network front";
+    site.sh(1, &format!("{image}; podman pod create {pod} pod"))?;
+    for (start, is_warned) in [("pod start pod; podman pod rm -f pod", true), ("restart -t 0 own", false)] {
+        let printed = site.sh(1, &format!("exec 2>&1; podman {start}"))?;
+        ensure!(printed.contains("--dns has no effect") == is_warned, "{printed}");
     }
 
     site.sh(1, &format!("podman network update --dns-add {RESOLVER} front; podman restart -t 0 front"))?;
