@@ -10,6 +10,7 @@
 
 mod attach;
 mod audit;
+mod bandwidth;
 pub(super) mod bindings;
 pub(super) mod host;
 mod host_check;
@@ -58,6 +59,7 @@ pub(super) struct Endpoints {
     /// The devices of removed endpoints that could not be deleted.
     leftovers: BTreeMap<String, Ifindex>,
     former_macs: FormerMacs,
+    bandwidth: Option<bandwidth::Sample>,
 }
 
 impl Endpoints {
@@ -70,6 +72,7 @@ impl Endpoints {
             leftovers: BTreeMap::new(),
             pair,
             former_macs: FormerMacs::default(),
+            bandwidth: None,
         }
     }
 

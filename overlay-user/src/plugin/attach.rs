@@ -10,9 +10,10 @@ use overlay_api::{
 use overlay_common::hash::fnv1a;
 use overlay_host::{
     netlink::{
+        Host,
         container::{Container, Interface},
         links::Link,
-        shaping::Limit,
+        shaping::{Limit, usage::Limits},
         socket::RtnlError,
         veth::disable_autoconf,
     },
@@ -182,11 +183,15 @@ impl Request {
     }
 
     async fn limit(&self, container: &Container, link: &Link) -> Result<(), RtnlError> {
-        if let Some(limit) = self.egress {
+        let limits = Limits { egress: self.egress, ingress: self.ingress, ifb: ifb_name(&self.attachment) };
+        if let Some(limit) = limits.egress {
             container.limit_egress(link, limit).await?;
         }
-        if let Some(limit) = self.ingress {
-            container.limit_ingress(link, &ifb_name(&self.attachment), limit).await?;
+        if let Some(limit) = limits.ingress {
+            container.limit_ingress(link, &limits.ifb, limit).await?;
+        }
+        if let (Some(port), Some(_)) = (link.peer, limits.egress.or(limits.ingress)) {
+            Host::open()?.record_limits(port, &limits).await?;
         }
         Ok(())
     }

@@ -9,7 +9,10 @@ use std::{
 };
 
 use overlay_lab::{Netns, figure, wait_for};
-use overlay_tests::fleet::{millis, percentile};
+use overlay_tests::{
+    fleet::{millis, percentile},
+    wire::Wire,
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -106,6 +109,47 @@ fn bandwidth_limits_hold_in_both_directions() {
         call.passes("DEL");
         assert_eq!(devices(&pod), empty);
     }
+}
+
+#[test]
+fn a_container_that_escapes_its_bandwidth_limit_is_reported() {
+    let nodes = Nodes::new("cniescape", 1);
+    let [(pod, call), (peer, other)] = ["a", "b"].map(|name| nodes.pod(0, name));
+    let limits = json!({ "bandwidth": { "ingressRate": 200_000, "egressRate": 200_000 } });
+    let (own, others) = (ip(&call.with("runtimeConfig", limits).add(), 0), ip(&other.add(), 0));
+    let sockets = [&pod, &peer].map(|netns| netns.bind_udp("0.0.0.0:9").expect("bound"));
+    for socket in &sockets {
+        socket.set_nonblocking(true).expect("set");
+    }
+    // A full queue refuses datagrams.
+    let send = || drop(sockets[0].send_to(&[7; 1400], (others, 9)));
+    let receive = || drop(sockets[1].send_to(&[7; 1400], (own, 9)));
+    let status_during = |traffic: &dyn Fn()| {
+        (0..500).for_each(|_| traffic());
+        nodes.host(0).status().expect("status")
+    };
+    let is_reported = |direction: &str, traffic: &dyn Fn()| {
+        status_during(traffic)["problems"].to_string().contains(&format!("exceeds its {direction}"))
+    };
+
+    let audits = || status_during(&send)["audit"]["runs"].as_u64().expect("a count");
+    let first = audits();
+    wait_for("two audits under floods that the limits stop", AUDIT_TIMEOUT, || {
+        let is_over = audits() >= first + 2;
+        assert!(!is_reported("", &receive));
+        is_over
+    });
+
+    let ifindex =
+        pod.ip("-o link show eth0").expect("listed").split(':').next().and_then(|it| it.parse().ok());
+    let wire = pod.enter(|| Wire::sender(ifindex.expect("an index"))).flatten().expect("a packet socket");
+    wait_for("a packet socket", AUDIT_TIMEOUT, || is_reported("egress", &|| drop(wire.send(&[2; 1400]))));
+    pod.run(&["tc", "qdisc", "delete", "dev", "eth0", "root"]).expect("deleted");
+    wait_for("an idle container", AUDIT_TIMEOUT, || !is_reported("", &|| ()));
+    wait_for("a removed qdisc", AUDIT_TIMEOUT, || is_reported("egress", &send));
+    let ifb = devices(&pod).into_iter().find(|name| name.starts_with("ifb")).expect("an ifb device");
+    pod.run(&["tc", "qdisc", "delete", "dev", &ifb, "root"]).expect("deleted");
+    wait_for("a removed ingress limit", AUDIT_TIMEOUT, || is_reported("ingress", &receive));
 }
 
 #[test]

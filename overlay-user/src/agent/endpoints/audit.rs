@@ -161,23 +161,6 @@ impl Endpoints {
         }
         health.set(ProblemCode::Mtu, failed);
     }
-
-    /// Reports a container whose device has the qdiscs of the `bandwidth` CNI plugin, which the datapath bypasses.
-    pub(in crate::agent) async fn check_bypassed_limits(
-        &self,
-        state: &State,
-        host: &dyn HostNetwork,
-        health: &mut Health,
-    ) {
-        let mut shaped = Vec::new();
-        if self.bindings.attachments().next().is_some() {
-            shaped = host.with_qdisc(&["tbf", "ingress"]).await.unwrap_or_default();
-        }
-        let is_shaped = |id: &&EndpointId| state.bound(id).is_some_and(|device| shaped.contains(&device));
-        let found = self.bindings.attachments().map(|(id, _)| id).find(is_shaped);
-        let message = |id| format!("the limits of the `bandwidth` plugin have no effect on endpoint {id}");
-        health.set(ProblemCode::LimitBypassed, found.map(message));
-    }
 }
 
 /// Whether this is an IPv4 link-local address as a DHCP client configures one (RFC 3927), and not one of a network.

@@ -3,6 +3,10 @@
 //! On the host's end of the pair they would see no traffic: our programs redirect frames before its ingress qdisc, and
 //! `bpf_redirect_peer` bypasses its egress qdisc. Both qdiscs of the container's end see every frame.
 
+pub mod usage;
+
+use std::time::Duration;
+
 use netlink_packet_core::DefaultNla;
 use netlink_packet_route::{
     RouteNetlinkMessage,
@@ -15,6 +19,7 @@ use netlink_packet_route::{
 };
 use overlay_model::tables::Ifindex;
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Host,
@@ -38,12 +43,21 @@ const QUEUES_PER_SECOND: u64 = 40;
 const MIN_QUEUE: u64 = 128 << 10;
 
 /// A limit in one direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limit {
     /// Bytes per second.
     pub rate: u64,
     /// The burst size in bytes.
     pub burst: u64,
+}
+
+impl Limit {
+    /// The most that its qdisc can pass in this time.
+    pub fn max_bytes(self, time: Duration) -> u64 {
+        let tokens = u64::try_from(u128::from(self.rate) * time.as_micros() / 1_000_000).unwrap_or(u64::MAX);
+        // A bucket holds at least two frames.
+        tokens.saturating_add(self.burst).saturating_add(MIN_QUEUE)
+    }
 }
 
 impl Host {

@@ -19,6 +19,7 @@ use overlay_host::{
         foreign_routes::ForeignRoute,
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink},
+        shaping::usage::Usage,
         socket::RtnlError,
         veth::{Created, VethError, VethSpec},
         wireguard::{DEVICES, DeviceConfig, WireguardError},
@@ -242,6 +243,11 @@ impl HostNetwork for FakeHost {
     async fn with_qdisc(&self, _: &[&str]) -> Result<Vec<Ifindex>, RtnlError> {
         drop(self.call()?);
         Ok(Vec::new())
+    }
+
+    async fn limited_usage(&self) -> Result<BTreeMap<Ifindex, Usage>, RtnlError> {
+        drop(self.call()?);
+        Ok(BTreeMap::new())
     }
 
     async fn foreign_links(&self, _: Ifindex, _: &Links) -> Option<BTreeSet<String>> {
