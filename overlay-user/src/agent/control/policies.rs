@@ -69,6 +69,8 @@ impl PolicyControl for Handle {
             found.denials = denials(&found.name, policy, &hits.unwrap_or_default());
             found.matches = matches(&agent.state, &found.name, policy);
             found.warnings = agent.state.policy_warnings(&found.name, policy);
+            let forwarded = agent.forwarded_queries(policy);
+            found.warnings.extend(forwarded.map(|problem| format!("{}; {}", problem.message, problem.fix)));
         }
         Ok(found)
     }

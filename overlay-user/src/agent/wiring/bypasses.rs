@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use overlay_model::{
-    cluster::{Cluster, Endpoint, EndpointChanges, MAX_LABELS, policy::Bypass},
-    problem::ProblemCode,
+    cluster::{
+        Cluster, Endpoint, EndpointChanges, MAX_LABELS,
+        policy::{Bypass, Policy},
+    },
+    paths::state::DOCKER,
+    problem::{Problem, ProblemCode, Setup},
     tables::event::Event,
 };
 
@@ -38,6 +42,16 @@ impl Part for Bypasses {
 }
 
 impl Agent {
+    /// `Policy::forwarded_queries`, if the policy's network has Docker containers or can get them from this host.
+    pub(in crate::agent) fn forwarded_queries(&self, policy: &Policy) -> Option<Problem> {
+        let cluster = self.state.cluster()?;
+        let has_docker = self.state.setup() == Setup::Swarm
+            || DOCKER.at(&self.state_dir).path().exists()
+            || cluster.endpoints_of(&policy.network).any(|(_, endpoint)| endpoint.is_dockers());
+        let applies = has_docker && cluster.networks.get(&policy.network)?.egress;
+        policy.forwarded_queries("a Docker container without `dns:`").filter(|_| applies)
+    }
+
     async fn find_bypasses(&mut self) {
         let changes = self.changed_bypasses().await.unwrap_or_default();
         if let Some(membership) = self.engine.membership() {

@@ -104,6 +104,10 @@ fn variations(site: &ComposeLab) -> Result<()> {
     ] {
         refused(site.sh(0, &format!("{CREATE} {flags} bad")), &[words])?;
     }
+    let early = "overlay policy add early --network empty --for endpoint:later --allow-to none 2>&1";
+    site.sh(0, &format!("{CREATE} --subnet 10.68.0.0/24 -o egress empty"))?;
+    site.prints(0, early, "DNS queries that dockerd forwards")?;
+    site.sh(0, "overlay policy delete early; docker network rm empty")?;
     site.sh(0, "docker run -d --name local --network out -p 127.0.0.1:8083:80 -p 8084:80 --label overlay.allow-ips=10.66.0.200 nginx")?;
     site.prints(0, &format!("{FETCH} http://127.0.0.1:8083"), " 10.")?;
     site.sh(0, &format!("{FETCH} http://127.0.0.1:8084")).err().context("every port is at 127.0.0.1")?;

@@ -34,9 +34,18 @@ const NOTE_TIME: Duration = Duration::from_mins(5);
 pub(super) struct Policies {
     /// When each network was last in `Plan::unguarded`.
     unguarded_at: BTreeMap<String, Instant>,
+    /// The view whose labels were last applied.
+    applied: Option<Arc<SwarmView>>,
 }
 
 impl Policies {
+    /// Whether a service was in a network before it got its labels, so that its tasks did not start with them.
+    fn is_relabelled(&self, service: &str, network: &str, view: &SwarmView) -> bool {
+        let before = self.applied.as_ref().and_then(|applied| applied.services.specs.get(service));
+        let specs = before.zip(view.services.specs.get(service));
+        specs.is_some_and(|(before, now)| before.networks.contains(network) && before.labels != now.labels)
+    }
+
     fn notes(&mut self, unguarded: &BTreeSet<&str>, now: Instant) -> impl Iterator<Item = Problem> {
         self.unguarded_at.extend(unguarded.iter().map(|name| ((*name).to_owned(), now)));
         self.unguarded_at.retain(|_, at| now < *at + NOTE_TIME);
@@ -68,6 +77,9 @@ impl Job for Policies {
         let Plan { puts, mut stale, unguarded, mut problems } = swarm.plan(&existing);
         self.unguarded_at
             .retain(|name, _| networks.values().any(|it| it.name == *name && !it.options.policy));
+        let started =
+            unguarded.iter().filter(|(service, network)| !self.is_relabelled(service, network, &view));
+        let unguarded = started.filter_map(|(_, id)| Some(networks.get(id)?.name.as_str())).collect();
         problems.extend(self.notes(&unguarded, Instant::now()));
         if stale.iter().any(|policy| policy.text.has_rules()) {
             // The tasks of a removed service keep their rules until they have stopped.
@@ -103,6 +115,7 @@ impl Job for Policies {
             }
         }
         turn.report(problems);
+        self.applied = Some(view);
         Ok(if self.unguarded_at.is_empty() { Next::OnChange } else { Next::After(RESYNC_INTERVAL) })
     }
 }

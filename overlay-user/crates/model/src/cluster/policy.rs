@@ -23,6 +23,7 @@ pub use self::{
     syntax::{InvalidPolicy, PolicyText},
 };
 use super::{Protocol, check_name};
+use crate::problem::{Problem, ProblemCode};
 
 /// The new value of each changed policy; `None` if it was deleted.
 pub type PolicyChanges = BTreeMap<String, Option<Policy>>;
@@ -131,8 +132,19 @@ pub enum Ports {
 }
 
 impl Policy {
+    /// Reports rules that deny DNS to a Docker container without its own resolvers. dockerd forwards its queries from the host,
+    /// where no policy applies.
+    pub fn forwarded_queries(&self, owner: &str) -> Option<Problem> {
+        self.denies_dns().then(|| {
+            let message =
+                format!("the egress rules of {owner} do not cover the DNS queries that dockerd forwards");
+            Problem::new(ProblemCode::PolicyBypassed, message)
+                .with_fix("give it `dns:` with an address that its rules deny, or allow `outside 53/udp`")
+        })
+    }
+
     /// Whether its enforced egress rules deny DNS queries.
-    pub fn denies_dns(&self) -> bool {
+    fn denies_dns(&self) -> bool {
         let is_dns =
             |ports: &Ports| matches!(ports, Ports::Range(Protocol::Udp, range) if range.contains(&53));
         let covers = |rule: &Rule| {

@@ -30,8 +30,8 @@ pub(super) struct Plan<'s> {
     pub(super) puts: Vec<(&'s str, PolicyCreate)>,
     /// The policies that no service needs.
     pub(super) stale: Vec<&'s PolicyInfo>,
-    /// The names of the networks that get their first rules, and until then do not isolate a starting task.
-    pub(super) unguarded: BTreeSet<&'s str>,
+    /// The services that bring a network its first rules, each with the network's ID. Until then, it isolates no starting task.
+    pub(super) unguarded: Vec<(&'s str, String)>,
     pub(super) problems: Vec<Problem>,
 }
 
@@ -65,11 +65,11 @@ impl<'s> Swarm<'s> {
         guarded.extend(
             self.networks.iter().filter(|(_, network)| network.options.policy).map(|(id, _)| id.clone()),
         );
-        let with_rules = desired.iter().map(|(_, put)| &put.text).filter(|text| text.has_rules());
-        let first = with_rules.clone().filter(|text| !text.audit && !guarded.contains(&text.network));
-        plan.unguarded =
-            first.filter_map(|text| Some(self.networks.get(&text.network)?.name.as_str())).collect();
-        guarded.extend(with_rules.map(|text| text.network.clone()));
+        let with_rules = desired.iter().filter(|(_, put)| put.text.has_rules());
+        let first =
+            with_rules.clone().filter(|(_, put)| !put.text.audit && !guarded.contains(&put.text.network));
+        plan.unguarded = first.map(|(service, put)| (*service, put.text.network.clone())).collect();
+        guarded.extend(with_rules.map(|(_, put)| put.text.network.clone()));
         desired.retain(|(_, put)| guarded.contains(&put.text.network));
         let names: BTreeSet<&str> = desired.iter().map(|(_, put)| put.name.as_str()).collect();
         plan.stale = existing
@@ -159,15 +159,10 @@ impl<'s> Swarm<'s> {
     }
 }
 
-/// Reports rules that deny DNS to an `owner` without its own resolvers. dockerd forwards its queries from the host.
+/// `Policy::forwarded_queries` for the rules of labels.
 pub(crate) fn forwarded_queries(owner: &str, text: &PolicyText) -> Option<Problem> {
     let policy = PolicyText { subjects: "any".to_owned(), ..text.clone() }.parse(None).ok()?;
-    policy.denies_dns().then(|| {
-        let message =
-            format!("the egress rules of {owner} do not cover the DNS queries that dockerd forwards");
-        Problem::new(ProblemCode::PolicyBypassed, message)
-            .with_fix("give it `dns:` with an address that its rules deny, or allow `outside 53/udp`")
-    })
+    policy.forwarded_queries(owner)
 }
 
 fn audited_isolation(name: &str) -> Problem {

@@ -9,7 +9,7 @@ use crate::{
         EndpointId,
         policy::{Policy, RECOVERED_LABEL, Selector},
     },
-    problem::{Problem, ProblemCode, Setup},
+    problem::{Problem, ProblemCode},
 };
 
 impl State {
@@ -65,24 +65,12 @@ impl State {
                 None => problem,
             }
         });
-        let all = unmatched.chain(self.forwarded_queries(policy)).chain(self.bypassed(
+        let all = unmatched.chain(self.bypassed(
             name,
             policy,
             self.cluster().into_iter().flat_map(|cluster| cluster.endpoints.values()),
         ));
         all.map(|problem| format!("{}; {}", problem.message, problem.fix)).collect()
-    }
-
-    /// dockerd forwards queries from the host, where no policy applies.
-    fn forwarded_queries(&self, policy: &Policy) -> Option<Problem> {
-        let cluster = self.cluster().filter(|_| policy.denies_dns())?;
-        let has_docker = self.setup() == Setup::Swarm
-            || cluster.endpoints_of(&policy.network).any(|(_, endpoint)| endpoint.is_dockers());
-        (has_docker && cluster.networks.get(&policy.network)?.egress).then(|| {
-            let message = "its egress rules do not cover the DNS queries that dockerd forwards for containers without `dns:`";
-            Problem::new(ProblemCode::PolicyBypassed, message)
-                .with_fix("give them `dns:` with an address that the rules deny, or allow `outside 53/udp`")
-        })
     }
 
     fn unmatched<'s>(&'s self, name: &str, policy: &'s Policy) -> Vec<&'s Selector> {
