@@ -10,8 +10,8 @@
 
 mod attach;
 mod audit;
-mod bandwidth;
 pub(super) mod bindings;
+mod container_check;
 pub(super) mod host;
 mod host_check;
 mod moved;
@@ -59,7 +59,7 @@ pub(super) struct Endpoints {
     /// The devices of removed endpoints that could not be deleted.
     leftovers: BTreeMap<String, Ifindex>,
     former_macs: FormerMacs,
-    bandwidth: Option<bandwidth::Sample>,
+    container_ends: Option<container_check::Sample>,
 }
 
 impl Endpoints {
@@ -72,7 +72,7 @@ impl Endpoints {
             leftovers: BTreeMap::new(),
             pair,
             former_macs: FormerMacs::default(),
-            bandwidth: None,
+            container_ends: None,
         }
     }
 

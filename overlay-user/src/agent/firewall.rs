@@ -25,7 +25,10 @@ mod install;
 pub(super) mod ports;
 mod rules;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_common::DropReason;
@@ -43,7 +46,14 @@ use self::{
     blocked::{ForwardMonitor, is_intended},
     ports::{HostPorts, ReservedPorts},
 };
-use super::{edge::Netfilter, endpoints::Bindings, health::Health};
+use super::{
+    edge::Netfilter,
+    endpoints::Bindings,
+    health::{Health, WatchedCounter},
+};
+
+/// How long `status` notes a client that has tried a port at 127.0.0.1.
+const LOOPBACK_NOTE_TIME: Duration = Duration::from_mins(5);
 
 /// Manages the table `inet overlay`.
 pub(super) struct Firewall {
@@ -73,6 +83,7 @@ pub(super) struct Firewall {
     /// Whether the kernel has the modules for logging drops, as far as is known.
     logs_drops: bool,
     drops: drops::DropTotals,
+    loopback_attempts: WatchedCounter,
 }
 
 impl Firewall {
@@ -96,6 +107,7 @@ impl Firewall {
             kernel,
             logs_drops: true,
             drops: drops::DropTotals::default(),
+            loopback_attempts: WatchedCounter::default(),
         }
     }
 
@@ -152,6 +164,11 @@ impl Firewall {
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
         self.monitor.excuse(|traffic| rules.is_some_and(|rules| is_intended(traffic, rules, &*self.kernel)));
         health.update(ProblemCode::EgressBlocked, self.monitor.problem(firewall::other_firewalls));
+        if let Ok(attempts) = rules.map_or(Ok(0), |rules| self.kernel.loopback_attempts(rules)) {
+            let is_recent = self.loopback_attempts.observe(attempts, Instant::now(), LOOPBACK_NOTE_TIME);
+            let message = "a client has tried a port at 127.0.0.1 that is forwarded only at the other addresses of this host";
+            health.set(ProblemCode::LoopbackAddressed, is_recent.then(|| message.to_owned()));
+        }
         for code in [ProblemCode::RestrictionIgnored, ProblemCode::OptionIgnored] {
             health.update(code, self.kernel.docker_user().filter(|problem| problem.code == code));
         }

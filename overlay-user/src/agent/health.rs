@@ -1,6 +1,7 @@
 //! The node's health: current problems, notes from plugins, the event history and liveness.
 
 mod connections;
+mod counter;
 mod heartbeat;
 mod history;
 mod managers;
@@ -19,6 +20,7 @@ use overlay_util::tasks::Tasks;
 
 use self::{connections::ConnectionLimits, history::History};
 pub(super) use self::{
+    counter::WatchedCounter,
     heartbeat::Heartbeat,
     managers::{conflict_problem, is_managed},
     notify::Notify,

@@ -12,8 +12,9 @@ use overlay_host::{
     netlink::{
         Host,
         container::{Container, Interface},
+        container_end::Limits,
         links::Link,
-        shaping::{Limit, usage::Limits},
+        shaping::Limit,
         socket::RtnlError,
         veth::disable_autoconf,
     },

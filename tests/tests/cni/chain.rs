@@ -59,6 +59,10 @@ fn host_ports_work_with_and_without_portmap() {
     let portmap = call.to("portmap").with("runtimeConfig", ports).with("prevResult", call.add());
     let call = call.with("prevResult", portmap.add());
     assert_eq!(client_of(&pod), Ok(outside.vtep));
+    let audits = || nodes.host(0).status().expect("status")["audit"]["runs"].as_u64().expect("a count");
+    let first = audits();
+    wait_for("a whole audit", AUDIT_TIMEOUT, || audits() >= first + 2);
+    transfer(&nodes.host(0).netns, &pod, ([127, 0, 0, 1].into(), 8080)).expect("portmap serves loopback");
     call.passes("CHECK");
     call.with("runtimeConfig", portmap.config["runtimeConfig"].clone()).fails(
         "CHECK",
@@ -67,6 +71,23 @@ fn host_ports_work_with_and_without_portmap() {
     );
     portmap.passes("DEL");
     assert_eq!(client_of(&pod), Err(io::ErrorKind::ConnectionRefused));
+}
+
+#[test]
+fn a_mac_address_from_the_tuning_plugin_is_reported() {
+    let nodes = Nodes::new("cnimac", 1);
+    let (pod, call) = nodes.pod(0, "a");
+    let (call, mac) = (call.with("cniVersion", "1.0.0"), json!({ "mac": "02:00:00:00:00:07" }));
+    let tuning =
+        call.to("tuning").with("runtimeConfig", mac.clone()).with("dataDir", json!(nodes.host(0).dir));
+    let is_reported =
+        || nodes.host(0).status().expect("status")["problems"].to_string().contains("mac_changed");
+    tuning.with("prevResult", call.add()).add();
+    wait_for("the report", AUDIT_TIMEOUT, is_reported);
+    call.passes("DEL");
+    tuning.with("prevResult", call.with("runtimeConfig", mac).add()).add();
+    wait_for("the remedy works", AUDIT_TIMEOUT, || !is_reported());
+    assert_reaches(&pod, [10, 1, 0, 1].into());
 }
 
 #[test]

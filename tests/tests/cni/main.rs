@@ -8,6 +8,7 @@ mod chain;
 mod containerd;
 mod daemonset;
 mod declared;
+mod host_rules;
 mod loopback;
 mod manual;
 mod monitor;

@@ -221,7 +221,13 @@ fn ingress_rules(lab: &DockerLab, web: &Container, other: &Container) -> Result<
     ensure!(tasks.contains(&format!("\"{next}/")), "control: no task has {next}");
     ensure!(!was_reached, "the mesh reaches a task that has just started");
     wait_published(lab, 8080)?;
-    lab.engines.iter().try_for_each(|engine| wait_reported(engine, "notes", &[]))
+    lab.engines.iter().try_for_each(|engine| wait_reported(engine, "notes", &[]))?;
+    for (edit, expected) in [("-I", &["restriction_ignored", "8080/tcp"][..]), ("-D", &[])] {
+        let rule = format!("iptables -t nat {edit} PREROUTING -p tcp --dport 8080 -j RETURN");
+        lab.manager()?.run(&["sh", "-c", &rule])?;
+        wait_reported(lab.manager()?, "problems", expected)?;
+    }
+    Ok(())
 }
 
 /// Connects to a task as the first node's load balancer would.

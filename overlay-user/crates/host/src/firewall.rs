@@ -24,6 +24,7 @@ mod forward_rules;
 mod forward_stats;
 mod index;
 mod legacy;
+mod loopback_stats;
 mod marks;
 mod mesh;
 mod nat;
@@ -34,6 +35,7 @@ mod set;
 mod standby;
 pub mod trace;
 mod transit;
+mod user_nat;
 mod watch;
 
 #[cfg(feature = "decoders")]
@@ -49,6 +51,7 @@ pub use self::{
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
     forward_stats::{ForwardStats, Traffic, forward_stats},
     legacy::Legacy,
+    loopback_stats::loopback_attempts,
     mesh::RestrictedPort,
     others::{OtherFirewall, drops_input, other_firewalls},
     selective::filters_selectively,
@@ -124,7 +127,7 @@ pub struct Interface {
     pub no_transit: Vec<NoTransit>,
     /// The source address that clients at 127.0.0.1 get; `None` leaves the choice to the kernel.
     pub loopback_source: Option<IpAddr>,
-    /// Whether conntrack may still forward flows of a removed loopback port through it.
+    /// Whether it may carry the flows of a removed loopback port, or of another program's.
     pub has_loopback_flows: bool,
 }
 

@@ -5,6 +5,7 @@
 
 pub mod anchor;
 pub mod container;
+pub mod container_end;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod ethtool;

@@ -35,6 +35,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn flush_udp_conntrack(&self, changes: &[RuleChange], local: &BTreeSet<IpAddr>) -> io::Result<()>;
     fn drop_counts(&self) -> Result<BTreeMap<DropReason, u64>, FirewallError>;
     fn forward_stats(&self, rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError>;
+    fn loopback_attempts(&self, rules: &Rules) -> Result<u64, FirewallError>;
     fn has_opened(&self, other: &OtherFirewall) -> bool;
     fn docker_user(&self) -> Option<Problem>;
     fn reserve(&self) -> Reserve;
@@ -42,6 +43,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     // Sysctls.
     fn forwarding(&self, family: Family) -> Forwarding;
     fn forwards_v4_from(&self, device: &str) -> bool;
+    fn has_foreign_localnet(&self, device: &str) -> bool;
     fn no_transit(&self, family: Family) -> io::Result<NoTransit>;
     fn set_forwarding(&self, family: Family, is_on: bool) -> anyhow::Result<()>;
     fn set_route_localnet(&self, device: &str, is_on: bool) -> anyhow::Result<()>;
@@ -96,6 +98,10 @@ impl Netfilter for Nftables {
         firewall::forward_stats(rules)
     }
 
+    fn loopback_attempts(&self, rules: &Rules) -> Result<u64, FirewallError> {
+        firewall::loopback_attempts(rules)
+    }
+
     fn has_opened(&self, other: &OtherFirewall) -> bool {
         self.programs.has_opened(other)
     }
@@ -114,6 +120,10 @@ impl Netfilter for Nftables {
 
     fn forwards_v4_from(&self, device: &str) -> bool {
         sysctl::get(&format!("ipv4/conf/{device}/forwarding")) != Some(0)
+    }
+
+    fn has_foreign_localnet(&self, device: &str) -> bool {
+        sysctl::has_foreign_localnet(device)
     }
 
     fn no_transit(&self, family: Family) -> io::Result<NoTransit> {

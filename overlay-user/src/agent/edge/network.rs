@@ -14,11 +14,11 @@ use overlay_host::{
     netlink::{
         Host, UnderlayError, UnderlaySelect,
         anchor::{Anchor, AnchorError},
+        container_end::ContainerEnd,
         device_index,
         foreign_routes::{ForeignRoute, foreign_routes},
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink, peer_netns},
-        shaping::usage::Usage,
         socket::RtnlError,
         veth::{self, Created, VethError, VethSpec},
         wireguard::{DeviceConfig, WireguardError},
@@ -103,7 +103,7 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
         selected: &(dyn Fn(Ifindex, IpNet) -> bool + Sync),
     ) -> Result<Vec<(Ifindex, String)>, VethError>;
     async fn with_qdisc(&self, kinds: &[&str]) -> Result<Vec<Ifindex>, RtnlError>;
-    async fn limited_usage(&self) -> Result<BTreeMap<Ifindex, Usage>, RtnlError>;
+    async fn container_ends(&self, ports: &[Ifindex]) -> BTreeMap<Ifindex, ContainerEnd>;
     async fn foreign_links(&self, port: Ifindex, links: &Links) -> Option<BTreeSet<String>>;
     fn peer_netns(&self, port: Ifindex) -> Option<i32>;
 
@@ -264,8 +264,8 @@ impl HostNetwork for Host {
         self.with_qdisc(kinds).await
     }
 
-    async fn limited_usage(&self) -> Result<BTreeMap<Ifindex, Usage>, RtnlError> {
-        self.limited_usage().await
+    async fn container_ends(&self, ports: &[Ifindex]) -> BTreeMap<Ifindex, ContainerEnd> {
+        self.container_ends(ports).await
     }
 
     async fn foreign_links(&self, port: Ifindex, links: &Links) -> Option<BTreeSet<String>> {

@@ -148,7 +148,7 @@ impl Firewall {
         }
         let mut interim = rules.clone();
         for interface in &mut interim.interfaces {
-            interface.has_loopback_flows = closing.contains(&interface.device);
+            interface.has_loopback_flows |= closing.contains(&interface.device);
         }
         // The next `install` reports a failure.
         if self.install(&interim, false).is_ok() {

@@ -59,7 +59,7 @@ impl Firewall {
                 },
                 no_transit: Vec::new(),
                 loopback_source: endpoint.ips.iter().copied().chain(vteps).find(IpAddr::is_ipv4),
-                has_loopback_flows: false,
+                has_loopback_flows: self.kernel.has_foreign_localnet(&binding.ifname),
                 logs_drops: self.logs_drops,
                 restricted_ports: self.restricted_ports(cluster, &restricted, id.network()),
             })

@@ -7,39 +7,25 @@ use overlay_model::{
     problem::{Problem, ProblemCode},
 };
 
+use super::WatchedCounter;
+
 /// How long a refusal is reported. A table under load is full only for moments, which a sample would miss.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// The recent refusals of each limit.
 #[derive(Default)]
 pub(super) struct ConnectionLimits {
-    table: Refusals,
-    quota: Refusals,
-}
-
-#[derive(Default)]
-struct Refusals {
-    /// The counter at the last check. It survives restarts, so its first value says nothing about the present.
-    count: Option<u64>,
-    increased_at: Option<Instant>,
-}
-
-impl Refusals {
-    /// Records the counter, and returns whether it increased recently.
-    fn observe(&mut self, count: u64, now: Instant) -> bool {
-        if self.count.replace(count).is_some_and(|before| count > before) {
-            self.increased_at = Some(now);
-        }
-        self.increased_at.is_some_and(|at| now.duration_since(at) < REPORT_TIME)
-    }
+    table: WatchedCounter,
+    quota: WatchedCounter,
 }
 
 impl ConnectionLimits {
     /// The problem, if any. Its message has no counter, because each new message is logged.
     pub(super) fn check(&mut self, usage: ConnectionUsage, now: Instant) -> Option<Problem> {
         let ConnectionUsage { established, external, max, max_external, refused, refused_external } = usage;
-        let is_table_full = self.table.observe(refused, now) || established >= max.into();
-        let is_quota_full = self.quota.observe(refused_external, now) || external >= max_external.into();
+        let is_table_full = self.table.observe(refused, now, REPORT_TIME) || established >= max.into();
+        let is_quota_full =
+            self.quota.observe(refused_external, now, REPORT_TIME) || external >= max_external.into();
         let table = || format!("the connection table is full (connections.max = {max})");
         let quota =
             || format!("the external clients' quota is full (connections.max_external = {max_external})");

@@ -33,7 +33,7 @@ impl Part for Devices {
         let Agent { endpoints, state, host, reconciler, health, .. } = agent;
         let result = endpoints.audit_devices(state, &**host, &mut reconciler.findings).await;
         health.set(ProblemCode::Veth, result.err());
-        endpoints.check_bypassed_limits(state, &**host, health).await;
+        endpoints.check_containers(state, &**host, health).await;
         endpoints.retry_save();
         endpoints.check_saved(health);
     }

@@ -85,6 +85,9 @@ impl Network {
         self.rest.insert("dns_enabled".into(), false.into());
         if !self.network_dns_servers.is_empty() {
             let resolvers: Vec<_> = self.network_dns_servers.iter().map(ToString::to_string).collect();
+            eprintln!(
+                "overlay: `podman network update --dns-drop` cannot remove these resolvers; to change them, create the network again"
+            );
             self.options.insert(RESOLVERS.into(), resolvers.join(","));
         }
         Ok(self)

@@ -41,6 +41,8 @@ const FORWARD_PRIORITY: i32 = -1;
 const COUNT_PRIORITY: i32 = -199;
 /// `srcnat`.
 const SNAT_PRIORITY: i32 = 100;
+/// After iptables and firewalld, so that the administrator's SNAT rules apply.
+const MASQUERADE_PRIORITY: i32 = 150;
 /// After `srcnat`, so that the rules see the final source address.
 const MARK_PRIORITY: i32 = 110;
 
@@ -110,7 +112,16 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
             base("nat", PostRouting, COUNT_PRIORITY),
             forward_stats::count_forwarded(rules),
         )),
-        unless_empty(chain("postrouting", base("nat", PostRouting, SNAT_PRIORITY), nat::postrouting(rules))),
+        unless_empty(chain(
+            "source-ports",
+            base("nat", PostRouting, SNAT_PRIORITY - 10),
+            nat::source_ports(interfaces),
+        )),
+        unless_empty(chain(
+            "postrouting",
+            base("nat", PostRouting, MASQUERADE_PRIORITY),
+            nat::postrouting(rules),
+        )),
         (devices, chain(INWARD, None, inward(interfaces))),
         (denies, chain(deny::TAG, None, deny::tag(interfaces))),
         (denies, chain(deny::FILTER, None, deny::filter(interfaces))),

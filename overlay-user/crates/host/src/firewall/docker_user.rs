@@ -3,9 +3,12 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
-use overlay_model::problem::{Problem, ProblemCode};
+use overlay_model::{
+    cluster::NodePort,
+    problem::{Problem, ProblemCode},
+};
 
-use super::{Legacy, OWN_DEVICES, OtherFirewall, forward_rules::run_program, other_firewalls};
+use super::{Legacy, OWN_DEVICES, OtherFirewall, forward_rules::run_program, other_firewalls, user_nat};
 
 const CHAIN: &str = "DOCKER-USER";
 /// The bridge that our networks replace for published ports.
@@ -34,8 +37,8 @@ struct Rule<'s> {
     selected: Vec<Selected>,
 }
 
-/// The most serious such rule that has no equivalent for `ours`.
-pub(super) fn check(ours: &[IpNet]) -> Option<Problem> {
+/// The most serious such rule that has no equivalent for `ours`, or one of `user_nat`.
+pub(super) fn check(ours: &[IpNet], mesh_ports: &[NodePort]) -> Option<Problem> {
     let used = |legacy: &Legacy| ours.iter().any(|subnet| subnet.addr().is_ipv4() == legacy.is_v4);
     let programs = Legacy::BOTH.into_iter().filter(used).filter_map(|legacy| {
         let firewalls = other_firewalls(legacy.is_v4);
@@ -44,18 +47,23 @@ pub(super) fn check(ours: &[IpNet]) -> Option<Problem> {
         }
         legacy.has_filter().then(|| legacy.program().ok())?
     });
-    let found = programs.filter_map(|program| {
+    let found = programs.flat_map(|program| {
         let list = |table| run_program(program, &["--wait", "5", "--table", table, "--list-rules"]).ok();
-        find(program, &list("filter")?, || list("nat").unwrap_or_default(), ours)
+        let [filter, nat] = ["filter", "nat"].map(|table| list(table).unwrap_or_default());
+        [user_nat::find(program, &nat, ours, mesh_ports), find(program, &filter, &nat, ours)]
     });
-    found.max_by_key(|problem| problem.code.severity())
+    found.flatten().max_by_key(|problem| problem.code.severity())
 }
 
 /// The same for the listings of two tables.
-fn find(program: &str, filter: &str, nat: impl FnOnce() -> String, ours: &[IpNet]) -> Option<Problem> {
+fn find(program: &str, filter: &str, nat: &str, ours: &[IpNet]) -> Option<Problem> {
     let texts = reachable(filter);
     texts.iter().find(|text| is_restriction(text))?;
-    let nat = nat();
+    if let Some(rule) = texts.iter().find(|text| is_restriction(text) && is_within_network(text, ours)) {
+        let message = format!("the rule `-A {rule}` does not see the traffic between containers");
+        let fix = "replace it with a policy; see `overlay policy add --help`";
+        return Some(Problem::new(ProblemCode::RestrictionIgnored, message).with_fix(fix));
+    }
     let subnets = Subnets { ours, bridges: nat.lines().filter_map(masqueraded_bridge).collect() };
     let rules = texts.iter().map(|text| subnets.parse(text)).filter(|rule| !rule.selected.is_empty());
     let (matching, mut missing): (Vec<_>, Vec<_>) =
@@ -95,7 +103,19 @@ fn chain_of(rule: &str) -> &str {
     rule.split(' ').next().unwrap_or_default()
 }
 
-fn target(rule: &str) -> Option<&str> {
+/// The value of an option that is not negated.
+pub(super) fn value<'r>(rule: &'r str, option: &str) -> Option<&'r str> {
+    let words: Vec<_> = rule.split(' ').collect();
+    let (before, rest) = words.split_at(words.iter().position(|word| *word == option)?);
+    rest.get(1).copied().filter(|_| before.last() != Some(&"!"))
+}
+
+fn is_within_network(rule: &str, ours: &[IpNet]) -> bool {
+    let ends = ["-s", "-d"].map(|option| value(rule, option)?.parse::<IpNet>().ok());
+    ours.iter().any(|subnet| ends.iter().all(|end| end.is_some_and(|end| subnet.contains(&end))))
+}
+
+pub(super) fn target(rule: &str) -> Option<&str> {
     rule.rsplit_once(" -j ").or_else(|| rule.rsplit_once(" -g "))?.1.split(' ').next()
 }
 
@@ -193,7 +213,7 @@ mod tests {
     fn found(rules: &[&str]) -> Option<(bool, String)> {
         let filter: Vec<_> = rules.iter().map(|rule| format!("-A {rule}")).collect();
         let ours = ["10.60.0.0/24".parse().expect("a subnet")];
-        let problem = find("iptables", &filter.join("\n"), || NAT.to_owned(), &ours)?;
+        let problem = find("iptables", &filter.join("\n"), NAT, &ours)?;
         Some((problem.code == ProblemCode::RestrictionIgnored, problem.fix.split_once(" -I ")?.1.to_owned()))
     }
 
@@ -209,6 +229,23 @@ mod tests {
             let rule = format!("{CHAIN} {rule}");
             assert_eq!(found(&[&rule]), Some((is_serious, format!("{CHAIN} 1 {equivalent}"))));
             assert_eq!(found(&[&format!("{CHAIN} {equivalent}"), &rule]), None);
+        }
+    }
+
+    #[test]
+    fn a_rule_between_the_containers_of_a_network_is_reported() {
+        let ours = ["10.60.0.0/24".parse().expect("a subnet")];
+        for (rule, is_reported) in [
+            ("-s 10.60.0.2/32 -d 10.60.0.0/24 -j DROP", true),
+            ("-s 10.60.0.2/32 -d 10.60.0.0/24 -j ACCEPT", false),
+            ("-s 10.60.0.2/32 ! -d 10.60.0.0/24 -j DROP", false),
+            ("-s 10.60.0.2/32 -d 10.0.0.0/8 -j DROP", false),
+        ] {
+            assert_eq!(
+                find("iptables", &format!("-A {CHAIN} {rule}"), NAT, &ours).is_some(),
+                is_reported,
+                "{rule}"
+            );
         }
     }
 

@@ -13,6 +13,7 @@ use overlay_model::cluster::Protocol;
 use super::{
     Interface, Rules, Translation,
     chains::{EXTERNAL_BACKEND, MESH, PUBLISHED, pod_interfaces},
+    loopback_stats,
     rule::{End, Rule},
 };
 
@@ -131,33 +132,43 @@ pub(super) fn hairpin(interfaces: &[Interface]) -> Vec<Rule> {
     pod_interfaces(interfaces).flat_map(rules).collect()
 }
 
+/// The rules that `translate` makes of the match for each subnet's egress.
+fn egress(iface: &Interface, translate: impl Fn(Rule) -> Vec<Rule>) -> Vec<Rule> {
+    let rules = iface.subnets.iter().filter(|_| iface.egress).flat_map(|subnet| {
+        let out = Rule::new("to unmigrated pods")
+            .iifname(&iface.device)
+            .oifname_not(&iface.device)
+            .in_subnet(End::Source, *subnet);
+        let translated = translate(out.clone());
+        // Pods see each other's addresses.
+        let pods = iface.unmigrated_pods.iter().filter(|to| to.addr().is_ipv4() == subnet.addr().is_ipv4());
+        pods.map(move |to| out.clone().in_subnet(End::Destination, *to).accept()).chain(translated)
+    });
+    rules.collect()
+}
+
+/// Moves egress off the UDP ports that the programs balance, before another table masquerades it.
+pub(super) fn source_ports(interfaces: &[Interface]) -> Vec<Rule> {
+    let rules = interfaces.iter().filter(|iface| !iface.avoided_ports.is_empty()).flat_map(|iface| {
+        let free_ports = widest_gap(&iface.avoided_ports);
+        egress(iface, |out| {
+            let udp = Rule { comment: "from a published port", ..out }.protocol(Protocol::Udp.number());
+            iface
+                .avoided_ports
+                .iter()
+                .map(|port| udp.clone().port_at(0, *port).masquerade_to(free_ports))
+                .collect()
+        })
+    });
+    rules.collect()
+}
+
 /// Masquerades traffic whose replies would otherwise not return through this host.
 pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
     let Rules { interfaces, translations } = rules;
-    let egress = interfaces.iter().filter(|iface| iface.egress).flat_map(|iface| {
-        let out = |comment, subnet: &IpNet| {
-            Rule::new(comment)
-                .iifname(&iface.device)
-                .oifname_not(&iface.device)
-                .in_subnet(End::Source, *subnet)
-        };
-        let free_ports = widest_gap(&iface.avoided_ports);
-        iface.subnets.iter().flat_map(move |subnet| {
-            // Pods see each other's addresses.
-            let pods =
-                iface.unmigrated_pods.iter().filter(|to| to.addr().is_ipv4() == subnet.addr().is_ipv4());
-            let moved = iface.avoided_ports.iter().map(|port| {
-                out("from a published port", subnet)
-                    .protocol(Protocol::Udp.number())
-                    .port_at(0, *port)
-                    .masquerade_to(free_ports)
-            });
-            pods.map(move |to| out("to unmigrated pods", subnet).in_subnet(End::Destination, *to).accept())
-                .chain(moved)
-                .chain([out("masqueraded", subnet).masquerade()])
-                .collect::<Vec<_>>()
-        })
-    });
+    let egress = interfaces
+        .iter()
+        .flat_map(|iface| egress(iface, |out| vec![Rule { comment: "masqueraded", ..out }.masquerade()]));
     let external_backends = pod_interfaces(interfaces).flat_map(masquerade_to_external_backends);
     let loopback = rules.loopback_interfaces().map(|iface| {
         let rule = Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK);
@@ -177,6 +188,7 @@ pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
         .chain(loopback)
         .chain(neighbours)
         .chain(with_ports.map(return_path))
+        .chain(loopback_stats::count(rules))
         .collect()
 }
 

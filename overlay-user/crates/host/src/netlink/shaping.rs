@@ -3,8 +3,6 @@
 //! On the host's end of the pair they would see no traffic: our programs redirect frames before its ingress qdisc, and
 //! `bpf_redirect_peer` bypasses its egress qdisc. Both qdiscs of the container's end see every frame.
 
-pub mod usage;
-
 use std::time::Duration;
 
 use netlink_packet_core::DefaultNla;

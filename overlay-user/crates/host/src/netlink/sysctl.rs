@@ -41,9 +41,18 @@ pub fn set_arp_announce(device: &str) -> Result<(), SysctlError> {
     set(format!("{}/ipv4/conf/{device}/arp_announce", *NET), "2")
 }
 
-/// Sets whether loopback addresses may be routed through a device.
+/// Sets whether loopback addresses may be routed through a device, unless another program needs that. The kernel takes any
+/// value but 0 as on, so 2 marks the setting as ours.
 pub fn set_route_localnet(device: &str, is_on: bool) -> Result<(), SysctlError> {
-    set(format!("{}/ipv4/conf/{device}/route_localnet", *NET), if is_on { "1" } else { "0" })
+    if has_foreign_localnet(device) {
+        return Ok(());
+    }
+    set(format!("{}/ipv4/conf/{device}/route_localnet", *NET), if is_on { "2" } else { "0" })
+}
+
+/// Whether another program, such as the `portmap` CNI plugin, routes loopback addresses through a device.
+pub fn has_foreign_localnet(device: &str) -> bool {
+    get(&format!("ipv4/conf/{device}/route_localnet")) == Some(1)
 }
 
 /// Raises conntrack's timeout for half-closed TCP connections from the kernel's default of a minute to kube-proxy's

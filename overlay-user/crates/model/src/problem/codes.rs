@@ -304,7 +304,7 @@ problem_codes! {
         "the agent still runs after `overlay cluster leave`",
         "stop the agent, or restart it to join again";
     RestrictionIgnored, "restriction_ignored", Degraded,
-        "an option or a `DOCKER-USER` rule would restrict traffic on Docker's own networks, and does not on ours",
+        "an option or an iptables rule would restrict traffic on Docker's own networks, and does not on ours",
         "add the equivalent that `status` names, or remove the restriction";
     OptionIgnored, "option_ignored", Note,
         "Docker was asked for something that has no effect on our networks, and costs no protection",
@@ -330,4 +330,10 @@ problem_codes! {
     PolicyLate, "policy_late", Note,
         "a Swarm network without `-o policy` has lately got its first policy labels, which a new task can outrun",
         "create the network with `-o policy`, which isolates each task until its rules apply";
+    LoopbackAddressed, "loopback_addressed", Note,
+        "a client has lately tried 127.0.0.1 for a NodePort, a pod's host port, or a port of a network without `publish`",
+        "connect to another address of the host, or give the container a host port at 127.0.0.1";
+    MacChanged, "mac_changed", Degraded,
+        "a container or the `tuning` CNI plugin has changed an interface's MAC address, so its frames are dropped",
+        "undo that, and request the address when the container is attached: with --mac, --mac-address, or the capability `mac` of overlay-cni";
 }

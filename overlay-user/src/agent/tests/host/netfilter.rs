@@ -72,6 +72,14 @@ impl Netfilter for FakeHost {
         Ok(Vec::new())
     }
 
+    fn loopback_attempts(&self, _: &Rules) -> Result<u64, FirewallError> {
+        Ok(0)
+    }
+
+    fn has_foreign_localnet(&self, _: &str) -> bool {
+        false
+    }
+
     fn has_opened(&self, _: &OtherFirewall) -> bool {
         true
     }

@@ -16,10 +16,10 @@ use overlay_host::{
     netlink::{
         UnderlayError, UnderlaySelect,
         anchor::{Anchor, AnchorError},
+        container_end::ContainerEnd,
         foreign_routes::ForeignRoute,
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink},
-        shaping::usage::Usage,
         socket::RtnlError,
         veth::{Created, VethError, VethSpec},
         wireguard::{DEVICES, DeviceConfig, WireguardError},
@@ -245,9 +245,8 @@ impl HostNetwork for FakeHost {
         Ok(Vec::new())
     }
 
-    async fn limited_usage(&self) -> Result<BTreeMap<Ifindex, Usage>, RtnlError> {
-        drop(self.call()?);
-        Ok(BTreeMap::new())
+    async fn container_ends(&self, _: &[Ifindex]) -> BTreeMap<Ifindex, ContainerEnd> {
+        BTreeMap::new()
     }
 
     async fn foreign_links(&self, _: Ifindex, _: &Links) -> Option<BTreeSet<String>> {

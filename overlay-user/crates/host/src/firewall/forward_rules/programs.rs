@@ -13,15 +13,16 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_model::problem::Problem;
+use overlay_model::{cluster::NodePort, problem::Problem};
 
 use super::{ForwardRules, firewalld, legacy};
 use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation};
 
-/// The devices that need accept rules, and their subnets.
+/// The devices that need accept rules, and their subnets and Swarm ports.
 struct Request {
     devices: BTreeSet<String>,
     subnets: Vec<IpNet>,
+    mesh_ports: Vec<NodePort>,
 }
 
 /// Keeps the accept rules in iptables-legacy and firewalld.
@@ -46,16 +47,17 @@ impl FirewallPrograms {
             sender
         });
         let interfaces = rules.interfaces.iter().filter(|iface| devices.contains(&iface.device.as_str()));
+        let mesh_ports = interfaces.clone().flat_map(|iface| iface.mesh_ports.clone()).collect();
         let subnets = interfaces.flat_map(|iface| iface.subnets.clone()).collect();
         if thread
-            .send(Request { devices: devices.into_iter().map(str::to_owned).collect(), subnets })
+            .send(Request { devices: devices.into_iter().map(str::to_owned).collect(), subnets, mesh_ports })
             .is_err()
         {
             self.thread = None;
         }
     }
 
-    /// A rule in `DOCKER-USER` that missed our networks at the last sync.
+    /// A rule in `DOCKER-USER` or in the table `nat` that missed our networks at the last sync.
     pub fn docker_user(&self) -> Option<Problem> {
         self.docker_user.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -75,7 +77,7 @@ impl FirewallPrograms {
 fn serve(requests: &Receiver<Request>, has_failed: &AtomicBool, found: &Mutex<Option<Problem>>) {
     let (mut previous, mut last_error, mut checked) = (BTreeSet::new(), None, None);
     while let Ok(first) = requests.recv() {
-        let Request { devices, subnets } = requests.try_iter().last().unwrap_or(first);
+        let Request { devices, subnets, mesh_ports } = requests.try_iter().last().unwrap_or(first);
         let names: Vec<&str> = devices.iter().map(String::as_str).collect();
         let result = legacy::sync(&names).and(firewalld::sync(&devices, &previous));
         let error = result.err().map(|error| error.to_string());
@@ -86,7 +88,7 @@ fn serve(requests: &Receiver<Request>, has_failed: &AtomicBool, found: &Mutex<Op
         // iptables-legacy has no generation.
         let current = generation().ok().flatten();
         if checked != current || Legacy::BOTH.into_iter().any(Legacy::has_filter) {
-            let problem = docker_user::check(&subnets);
+            let problem = docker_user::check(&subnets, &mesh_ports);
             *found.lock().unwrap_or_else(PoisonError::into_inner) = problem;
         }
         (previous, last_error, checked) = (devices, error, current);

@@ -1,0 +1,54 @@
+//! Our NAT rules beside those of the administrator.
+
+use std::net::{IpAddr, TcpStream};
+
+use overlay_lab::{Receive as _, run, wait_for};
+
+use crate::{
+    call::ip,
+    nodes::{Nodes, TIMEOUT},
+};
+
+#[test]
+fn the_administrators_snat_precedes_masquerading() {
+    let nodes = Nodes::bare("cnisnat", 2);
+    let (host, outside) = (&nodes.host(0).netns, nodes.host(1));
+    host.ip("address add 192.0.2.7/32 dev lo").expect("added");
+    outside.netns.ip(&format!("route add 192.0.2.7 via {}", nodes.host(0).vtep)).expect("added");
+    // Of two chains with one priority, the later one would come first.
+    for (port, target) in [(81, "SNAT --to-source 192.0.2.7"), (82, "NETMAP --to 10.1.0.0/16")] {
+        let rule = format!("iptables -t nat -A POSTROUTING -s 10.1.0.0/16 -p udp --dport {port} -j {target}");
+        host.run(&rule.split(' ').collect::<Vec<_>>()).expect("a rule");
+    }
+    nodes.create("blue --subnet 10.1.0.0/16 --egress");
+    let (pod, call) = nodes.pod(0, "a");
+    let (own, client) = (ip(&call.add(), 0), pod.bind_udp("0.0.0.0:0").expect("bound"));
+    for (port, expected) in [(80, nodes.host(0).vtep), (81, IpAddr::from([192, 0, 2, 7])), (82, own)] {
+        let server = outside.netns.bind_udp((outside.vtep, port)).expect("bound");
+        server.set_read_timeout(Some(TIMEOUT)).expect("set");
+        client.send_to(b"x", (outside.vtep, port)).expect("sent");
+        assert_eq!(server.receive_from(&mut [0]).expect("received").1.ip(), expected);
+    }
+}
+
+#[test]
+fn a_client_at_loopback_is_noted_where_a_port_is_not_forwarded() {
+    let nodes = Nodes::new("cnilocal", 1);
+    let host = nodes.host(0);
+    let overlay = |words: &str| run(host.overlay().args(words.split(' '))).expect("done");
+    overlay("service add web --network blue --select label:web");
+    // More than four ports become a set.
+    for port in 8080..8086 {
+        overlay(&format!("publish add {port}:80 web"));
+    }
+    let status_after = |port: u16| {
+        host.netns.enter(|| TcpStream::connect(("127.0.0.1", port))).expect("entered").expect_err("refused");
+        host.status().expect("status")
+    };
+    let audits = || status_after(8086)["audit"]["runs"].as_u64().expect("a count");
+    let first = audits();
+    wait_for("a whole audit", TIMEOUT, || audits() >= first + 2);
+    let is_noted = |port| status_after(port)["notes"].to_string().contains("loopback_addressed");
+    assert!(!is_noted(8086), "the port is not published");
+    wait_for("the note", TIMEOUT, || is_noted(8085));
+}
