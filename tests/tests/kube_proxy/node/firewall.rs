@@ -26,6 +26,20 @@ fn marks_of_other_software_are_kept() -> Result<()> {
 }
 
 #[test]
+fn ip_masq_agent_does_not_hide_the_client_of_a_node_port() -> Result<()> {
+    let (cluster, _, _web) = site("kpmasq", "", "")?;
+    for (program, pods) in ["iptables-nft", "ip6tables-nft"].into_iter().zip(addresses::CLUSTER_CIDRS) {
+        let rule = format!(
+            "{program} -t nat -A POSTROUTING ! -d {pods} -m addrtype ! --dst-type LOCAL -j MASQUERADE"
+        );
+        cluster.node(0).run(&["sh", "-c", &rule])?;
+    }
+    assert_answers(&cluster.outside, (addresses::node(0), NODE_PORT), "web", addresses::OUTSIDE);
+    assert_answers(cluster.node(0), (VIPS, Service::PORT), "web", addresses::in_pod_cidr(0, 2));
+    Ok(())
+}
+
+#[test]
 fn node_ports_and_egress_work_despite_a_forward_policy_of_drop() -> Result<()> {
     let (mut cluster, _, _web) = site("kpforward", "", DROP_POLICY)?;
     let _server = Backend::serve(&cluster.server, "server", TARGET)?;

@@ -39,6 +39,8 @@ const EARLY_DNAT_PRIORITY: i32 = -110;
 const FORWARD_PRIORITY: i32 = -1;
 /// The first for NAT chains, because one that translates a connection hides it from the later ones.
 const COUNT_PRIORITY: i32 = -199;
+/// Just before `srcnat`.
+const EARLY_SNAT_PRIORITY: i32 = 95;
 /// `srcnat`.
 const SNAT_PRIORITY: i32 = 100;
 /// After iptables and firewalld, so that the administrator's SNAT rules apply.
@@ -112,15 +114,11 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
             base("nat", PostRouting, COUNT_PRIORITY),
             forward_stats::count_forwarded(rules),
         )),
-        unless_empty(chain(
-            "source-ports",
-            base("nat", PostRouting, SNAT_PRIORITY - 10),
-            nat::source_ports(interfaces),
-        )),
+        unless_empty(chain("sources", base("nat", PostRouting, EARLY_SNAT_PRIORITY), nat::sources(rules))),
         unless_empty(chain(
             "postrouting",
             base("nat", PostRouting, MASQUERADE_PRIORITY),
-            nat::postrouting(rules),
+            nat::postrouting(interfaces),
         )),
         (devices, chain(INWARD, None, inward(interfaces))),
         (denies, chain(deny::TAG, None, deny::tag(interfaces))),
@@ -302,6 +300,7 @@ mod tests {
             "forward",
             "marks",
             "forwarded",
+            "sources",
             "postrouting",
             "inward",
             "published",

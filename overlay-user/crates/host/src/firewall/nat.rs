@@ -19,6 +19,8 @@ use super::{
 
 /// The IPv4 loopback range.
 pub(super) const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
+/// The mark that requests masquerading from kube-proxy's rules.
+const KUBE_MASQUERADE: u32 = 0x4000;
 /// The IPv6 link-local range.
 const LINK_LOCAL: IpNet = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0), 10));
 
@@ -147,8 +149,8 @@ fn egress(iface: &Interface, translate: impl Fn(Rule) -> Vec<Rule>) -> Vec<Rule>
     rules.collect()
 }
 
-/// Moves egress off the UDP ports that the programs balance, before another table masquerades it.
-pub(super) fn source_ports(interfaces: &[Interface]) -> Vec<Rule> {
+/// Moves egress off the UDP ports that the programs balance.
+fn source_ports(interfaces: &[Interface]) -> Vec<Rule> {
     let rules = interfaces.iter().filter(|iface| !iface.avoided_ports.is_empty()).flat_map(|iface| {
         let free_ports = widest_gap(&iface.avoided_ports);
         egress(iface, |out| {
@@ -163,13 +165,25 @@ pub(super) fn source_ports(interfaces: &[Interface]) -> Vec<Rule> {
     rules.collect()
 }
 
-/// Masquerades traffic whose replies would otherwise not return through this host.
-pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
+/// Masquerades the traffic that leaves the networks, unless another table has translated it.
+pub(super) fn postrouting(interfaces: &[Interface]) -> Vec<Rule> {
+    let masquerade = |out| vec![Rule { comment: "masqueraded", ..out }.masquerade()];
+    let egress = interfaces.iter().flat_map(|iface| egress(iface, masquerade));
+    egress.chain(pod_interfaces(interfaces).flat_map(masquerade_to_external_backends)).collect()
+}
+
+/// Keeps the clients' addresses from rules that take a ClusterIP for an external address, as those of ip-masq-agent do.
+/// kube-proxy would have translated it to a pod's.
+fn keep_clients(iface: &Interface, ports: &[Translation]) -> impl Iterator<Item = Rule> {
+    let is_vip = |ip: &IpAddr| !iface.subnets.iter().any(|subnet| subnet.contains(ip));
+    let vips: BTreeSet<_> = ports.iter().map(|port| port.to.ip()).filter(is_vip).collect();
+    let rule = Rule::new("keeps its client").oifname(&iface.device).has_mark(KUBE_MASQUERADE, 0);
+    vips.into_iter().map(move |vip| rule.clone().daddr(vip).was_translated().keep_source(vip))
+}
+
+/// Sets the sources that no other table may choose, mostly so that the replies return through this host.
+pub(super) fn sources(rules: &Rules) -> Vec<Rule> {
     let Rules { interfaces, translations } = rules;
-    let egress = interfaces
-        .iter()
-        .flat_map(|iface| egress(iface, |out| vec![Rule { comment: "masqueraded", ..out }.masquerade()]));
-    let external_backends = pod_interfaces(interfaces).flat_map(masquerade_to_external_backends);
     let loopback = rules.loopback_interfaces().map(|iface| {
         let rule = Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK);
         if let Some(ip) = iface.loopback_source { rule.snat_to(ip) } else { rule.masquerade() }
@@ -183,11 +197,12 @@ pub(super) fn postrouting(rules: &Rules) -> Vec<Rule> {
             rule.was_translated().masquerade()
         })
     });
-    egress
-        .chain(external_backends)
+    source_ports(interfaces)
+        .into_iter()
         .chain(loopback)
         .chain(neighbours)
         .chain(with_ports.map(return_path))
+        .chain(pod_interfaces(interfaces).flat_map(|iface| keep_clients(iface, translations)))
         .chain(loopback_stats::count(rules))
         .collect()
 }

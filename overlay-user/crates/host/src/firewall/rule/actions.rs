@@ -134,6 +134,11 @@ impl Rule {
         self.address(End::Destination, like).push(nat(DNAT, like, None))
     }
 
+    /// Likewise, to its own source.
+    pub(in crate::firewall) fn keep_source(self, like: IpAddr) -> Self {
+        self.address(End::Source, like).push(nat(SNAT, like, None))
+    }
+
     /// Translates the connection's destination (DNAT).
     pub(in crate::firewall) fn translate_to(self, to: SocketAddr) -> Self {
         Self { target: Some(Target::Dnat(to)), ..self }
