@@ -24,6 +24,7 @@ fn map_sizes_are_in_the_manual() {
             ("Neighbour entries: IP addresses that cannot be derived from a MAC address", map::MAX_ENDPOINTS),
             ("VTEP memberships: one per VTEP and network, plus one per VTEP", map::MAX_MEMBERS),
             ("Endpoints attached on one node", map::MAX_PORTS),
+            ("Host ports of one endpoint", overlay_api::types::PortsPublish::MAX_PORTS as u32),
             ("Route entries, in all networks", map::MAX_ROUTES),
             (
                 "Policy rules of one endpoint and direction: one per peer and port range; allowed CIDRs in a row are one peer",

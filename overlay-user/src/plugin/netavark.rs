@@ -12,7 +12,7 @@ use std::{
     process::ExitCode,
 };
 
-use overlay_api::types::{Attachment, PortPublish};
+use overlay_api::types::{Attachment, PortPublish, PortsPublish};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -22,9 +22,6 @@ use super::{
     attach::{Request, enter, host_port},
     block_on, decode, finish, or_empty, read_input,
 };
-
-/// Maximum number of host ports per container: they must fit in one request to the agent.
-const MAX_PORTS: usize = 512;
 
 /// The input of `setup` and `teardown`.
 #[derive(Debug, Deserialize)]
@@ -124,13 +121,13 @@ impl Exec {
     }
 
     fn request(&self, netns: &str) -> Result<Request> {
-        let ports: Vec<_> =
-            self.port_mappings.iter().flat_map(PortMapping::ports).take(MAX_PORTS + 1).collect();
-        if ports.len() > MAX_PORTS {
-            return Err(
-                Code::Config.error(format!("a container has at most {MAX_PORTS} host ports; publish fewer"))
-            );
-        }
+        let ports: Vec<_> = self
+            .port_mappings
+            .iter()
+            .flat_map(PortMapping::ports)
+            .take(PortsPublish::MAX_PORTS + 1)
+            .collect();
+        PortsPublish::check_count(&ports).map_err(|message| Code::Config.error(message))?;
         Ok(Request {
             attachment: self.attachment(),
             network: self.network.overlay_name().to_owned(),

@@ -20,8 +20,8 @@ use super::{
     wire::{ADDRESS_SPACE, CALL_TIMEOUT, OperInfo},
 };
 
-/// Maximum size of a request body: a network with all its options.
-const MAX_BODY: usize = 256 * 1024;
+/// Maximum size of a request body: the engine lists each exposed or published port of a range.
+const MAX_BODY: usize = 32 << 20;
 /// The content type of responses.
 const CONTENT_TYPE: &str = "application/vnd.docker.plugins.v1.1+json";
 

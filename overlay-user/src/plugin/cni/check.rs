@@ -65,7 +65,10 @@ async fn check_endpoint(
             info.why.as_deref().unwrap_or("another node has its address")
         )
     } else if link.mac.is_none_or(|mac| mac.to_string() != info.mac) {
-        format!("{} has lost its MAC address {}, so its frames are dropped", link.name, info.mac)
+        let fault = format!("{} has lost its MAC address {}, so its frames are dropped", link.name, info.mac);
+        return Err(Code::Altered.error(format!(
+            "{fault}; start the container again, and request any other with the capability `mac`"
+        )));
     } else if let Some(port) = lost {
         format!("host port {}/{} is not forwarded to the container", port.port, port.protocol)
     } else {

@@ -20,6 +20,7 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("connected", connected),
             ("docker_user", docker_user),
             ("ipv6_clients", ipv6_clients),
+            ("port_ranges", port_ranges),
             ("replicas", replicas),
             ("mtu", mtu),
             ("host_proxy", host_proxy),
@@ -149,6 +150,20 @@ fn ipv6_clients(site: &ComposeLab) -> Result<()> {
     wait_reported(site.engine(0)?, "notes", &[])?;
     site.sh(0, "ip address add 2001:db8::1/64 dev eth0 nodad")?;
     site.reports(0, "refuse IPv6 clients").and(site.sh(0, "ip address del 2001:db8::1/64 dev eth0").map(drop))
+}
+
+fn port_ranges(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(0, "docker compose up -d web")?;
+    let run = |last: u16| {
+        let ports = format!("--expose 30000-45000/udp -p 20001-{last}:20001-{last}/udp -p 8081:80");
+        site.sh(0, &format!("docker run -d --network shop_default {ports} nginx"))
+    };
+    let refusal = run(24_096).err().context("there is no limit")?;
+    ensure!(format!("{refusal:#}").contains("at most 4096 host ports"), "{refusal:#}");
+    run(24_095)?;
+    until("the last port is served", CONVERGE_TIMEOUT, || site.fetch(0, 8081))?;
+    wait_reported(site.engine(0)?, "problems", &[])
 }
 
 fn replicas(site: &ComposeLab) -> Result<()> {

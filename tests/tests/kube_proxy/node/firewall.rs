@@ -36,6 +36,14 @@ fn ip_masq_agent_does_not_hide_the_client_of_a_node_port() -> Result<()> {
     }
     assert_answers(&cluster.outside, (addresses::node(0), NODE_PORT), "web", addresses::OUTSIDE);
     assert_answers(cluster.node(0), (VIPS, Service::PORT), "web", addresses::in_pod_cidr(0, 2));
+    let is_noted = || {
+        cluster.lab.hosts[0]
+            .status()
+            .is_ok_and(|status| status["notes"].to_string().contains("ip-masq-agent"))
+    };
+    assert!(!is_noted());
+    cluster.node(0).run(&["iptables-nft", "-t", "nat", "-N", "IP-MASQ-AGENT"])?;
+    wait_for("the note on its exemptions", CONVERGE_TIMEOUT, is_noted);
     Ok(())
 }
 

@@ -1,11 +1,14 @@
 //! Handlers for endpoints.
 
 use axum::{
-    extract::ConnectInfo,
+    extract::{ConnectInfo, DefaultBodyLimit},
     response::{IntoResponse as _, Response},
 };
 use overlay_host::netns::NamespaceFds;
-use utoipa_axum::{router::OpenApiRouter, routes};
+use utoipa_axum::{
+    router::{OpenApiRouter, UtoipaMethodRouterExt as _},
+    routes,
+};
 
 use super::{created, deleted, reply};
 use crate::{
@@ -17,12 +20,15 @@ use crate::{
     types::{EndpointAdd, EndpointLabels, LabelledEndpoint, PortsPublish},
 };
 
+/// Maximum size of a request with an endpoint's host ports.
+const MAX_PORTS_BODY: usize = 256 * PortsPublish::MAX_PORTS;
+
 pub(super) fn router<C: Control>() -> OpenApiRouter<C> {
     OpenApiRouter::default()
         .routes(routes!(endpoints, endpoint_add))
         .routes(routes!(endpoint, endpoint_delete))
         .routes(routes!(endpoint_labels))
-        .routes(routes!(ports_publish))
+        .routes(routes!(ports_publish).layer(DefaultBodyLimit::max(MAX_PORTS_BODY)))
 }
 
 /// List endpoints.

@@ -35,6 +35,19 @@ pub struct PortsPublish {
     pub wait_for_egress: bool,
 }
 
+impl PortsPublish {
+    /// The most host ports of one endpoint. The agent keeps a socket for each.
+    pub const MAX_PORTS: usize = 4096;
+
+    /// Refuses more. A client checks too, because the agent does not read a much larger request.
+    pub fn check_count(ports: &[PortPublish]) -> Result<(), String> {
+        if ports.len() > Self::MAX_PORTS {
+            return Err(format!("a container has at most {} host ports; publish fewer", Self::MAX_PORTS));
+        }
+        Ok(())
+    }
+}
+
 /// A request for a host port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -30,6 +30,7 @@ impl<A: AgentApi> Driver<A> {
                 quoted(id)
             ))
         })?;
+        PortsPublish::check_count(&ports).map_err(DriverError::Refused)?;
         let default = self.read(|content| content.network_of(id)?.honoured.get(HOST_BINDING).cloned());
         for port in ports.iter_mut().filter(|port| port.address.is_none()) {
             port.address.clone_from(&default);

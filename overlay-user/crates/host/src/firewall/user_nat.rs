@@ -1,12 +1,16 @@
 //! Finds the administrator's rules in iptables' table `nat` that precede Docker's rules, and have no effect on ours.
 
 use ipnet::IpNet;
+use netlink_packet_netfilter::NetfilterProtoFamily;
 use overlay_model::{
     cluster::NodePort,
     problem::{Problem, ProblemCode},
 };
 
-use super::docker_user::{target, value};
+use super::{
+    batch::ChainId,
+    docker_user::{target, value},
+};
 
 /// The most serious such rule in a listing.
 pub(super) fn find(program: &str, nat: &str, ours: &[IpNet], mesh_ports: &[NodePort]) -> Option<Problem> {
@@ -53,6 +57,17 @@ fn exemption(program: &str, rule: &str, nat: &str, ours: &[IpNet]) -> Option<Pro
     let message = format!("the rule `{rule}` does not exempt overlay's networks from masquerading");
     (!nat.contains(&format!("NETMAP --to {source}")))
         .then(|| Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
+}
+
+/// The same for ip-masq-agent. Its chain is found without `iptables`, which the DaemonSet lacks.
+pub(super) fn masquerade_agent() -> Option<Problem> {
+    let exists =
+        |name: &&str| ChainId { family: NetfilterProtoFamily::IPv4, table: "nat", name }.get().is_ok();
+    let chain = ["IP-MASQ-AGENT", "IP-MASQ"].into_iter().find(exists)?;
+    let message =
+        format!("the chain {chain} of ip-masq-agent exempts no destination from overlay's masquerading");
+    let fix = "to keep the pods' addresses, add `iptables -t nat -I POSTROUTING -s PODS -d DESTINATION -j NETMAP --to PODS`";
+    Some(Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
 }
 
 #[cfg(test)]

@@ -307,7 +307,7 @@ problem_codes! {
         "an option or an iptables rule would restrict traffic on Docker's own networks, and does not on ours",
         "add the equivalent that `status` names, or remove the restriction";
     OptionIgnored, "option_ignored", Note,
-        "Docker was asked for something that has no effect on our networks, and costs no protection",
+        "Docker or iptables was asked for something that has no effect on our networks, and costs no protection",
         "remove it, or use the equivalent that `status` names";
     NetworkShared, "network_shared", Note,
         "several Compose projects are in one network, and have the same subnet or the same names",

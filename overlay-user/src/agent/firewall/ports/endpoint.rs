@@ -2,7 +2,7 @@
 
 use overlay_api::{
     server::{ApiError, ApiResult},
-    types::PortPublish,
+    types::{PortPublish, PortsPublish},
 };
 use overlay_model::{
     cluster::{Cluster, Destination, Endpoint, EndpointId, EndpointPort, Network, NodeFrontend},
@@ -44,6 +44,7 @@ pub(in crate::agent) fn parse_request(
             quoted(&network.name)
         )));
     }
+    PortsPublish::check_count(ports).map_err(ApiError::invalid)?;
     let ports: Vec<_> = ports.iter().map(PortRequest::parse).collect::<ApiResult<_>>()?;
     // As with the `portmap` plugin, a runtime's container starts with such a port. `status` names it.
     if !bindings.is_attachment(id) {

@@ -16,7 +16,7 @@ use ipnet::IpNet;
 use overlay_model::{cluster::NodePort, problem::Problem};
 
 use super::{ForwardRules, firewalld, legacy};
-use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation};
+use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation, user_nat};
 
 /// The devices that need accept rules, and their subnets and Swarm ports.
 struct Request {
@@ -59,7 +59,11 @@ impl FirewallPrograms {
 
     /// A rule in `DOCKER-USER` or in the table `nat` that missed our networks at the last sync.
     pub fn docker_user(&self) -> Option<Problem> {
-        self.docker_user.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.docker_user
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+            .or_else(user_nat::masquerade_agent)
     }
 
     /// Whether a firewall has our rules for `ForwardRules::LikeDocker`, so that only the administrator's drop such traffic.
