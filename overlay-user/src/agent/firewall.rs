@@ -22,13 +22,11 @@ mod blocked;
 mod drops;
 mod forwarding;
 mod install;
+mod missed;
 pub(super) mod ports;
 mod rules;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_common::DropReason;
@@ -46,14 +44,7 @@ use self::{
     blocked::{ForwardMonitor, is_intended},
     ports::{HostPorts, ReservedPorts},
 };
-use super::{
-    edge::Netfilter,
-    endpoints::Bindings,
-    health::{Health, WatchedCounter},
-};
-
-/// How long `status` notes a client that has tried a port at 127.0.0.1.
-const LOOPBACK_NOTE_TIME: Duration = Duration::from_mins(5);
+use super::{edge::Netfilter, endpoints::Bindings, health::Health};
 
 /// Manages the table `inet overlay`.
 pub(super) struct Firewall {
@@ -83,7 +74,7 @@ pub(super) struct Firewall {
     /// Whether the kernel has the modules for logging drops, as far as is known.
     logs_drops: bool,
     drops: drops::DropTotals,
-    loopback_attempts: WatchedCounter,
+    missed: missed::MissedMonitor,
 }
 
 impl Firewall {
@@ -107,7 +98,7 @@ impl Firewall {
             kernel,
             logs_drops: true,
             drops: drops::DropTotals::default(),
-            loopback_attempts: WatchedCounter::default(),
+            missed: missed::MissedMonitor::default(),
         }
     }
 
@@ -164,13 +155,12 @@ impl Firewall {
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
         self.monitor.excuse(|traffic| rules.is_some_and(|rules| is_intended(traffic, rules, &*self.kernel)));
         health.update(ProblemCode::EgressBlocked, self.monitor.problem(firewall::other_firewalls));
-        if let Ok(attempts) = rules.map_or(Ok(0), |rules| self.kernel.loopback_attempts(rules)) {
-            let is_recent = self.loopback_attempts.observe(attempts, Instant::now(), LOOPBACK_NOTE_TIME);
-            let message = "a client has tried a port at 127.0.0.1 that is forwarded only at the other addresses of this host";
-            health.set(ProblemCode::LoopbackAddressed, is_recent.then(|| message.to_owned()));
+        if let Ok(missed) = self.kernel.missed_connections(rules.unwrap_or(&Rules::default())) {
+            self.missed.report(missed, health);
         }
+        let ignored = self.kernel.docker_user(rules);
         for code in [ProblemCode::RestrictionIgnored, ProblemCode::OptionIgnored] {
-            health.update(code, self.kernel.docker_user().filter(|problem| problem.code == code));
+            health.update(code, ignored.clone().filter(|problem| problem.code == code));
         }
     }
 

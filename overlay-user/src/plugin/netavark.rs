@@ -84,8 +84,11 @@ async fn setup(netns: &str) -> Result<Value> {
     let exec: Exec = decode(&read_input()?)?;
     let (mut request, container, agent) = (exec.request(netns)?, enter(netns)?, exec.network.agent());
     // As in aardvark-dns, a container's resolvers replace those of its network.
-    if agent.network(&request.network).await?.dns {
-        let own = resolvers::of_container(&exec.container_id).await;
+    let network = agent.network(&request.network).await?;
+    if network.dns {
+        let mut own = resolvers::of_container(&exec.container_id).await;
+        // A gateway is our own server.
+        own.retain(|ip| !network.gateways.contains(&ip.to_string()));
         if !own.is_empty() {
             request.resolvers = own;
         }

@@ -95,14 +95,12 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
 
 fn every_kind_of_port(lab: &DockerLab) -> Result<()> {
     // Without IPVS, Docker adds no DNAT rule for its mesh.
-    for (engine, chain) in lab.engines.iter().flat_map(|engine| [(engine, "PREROUTING"), (engine, "OUTPUT")])
-    {
-        iptables(
-            engine,
-            &format!(
-                "-t nat -I {chain} -p tcp --dport 8080 -m addrtype --dst-type LOCAL -j DNAT --to 192.0.2.9"
-            ),
-        )?;
+    for engine in &lab.engines {
+        iptables(engine, "-t nat -N MESH")?;
+        iptables(engine, "-t nat -A MESH -p tcp --dport 8080 -j DNAT --to 192.0.2.9")?;
+        for chain in ["PREROUTING", "OUTPUT"] {
+            iptables(engine, &format!("-t nat -I {chain} -m addrtype --dst-type LOCAL -j MESH"))?;
+        }
     }
     let format = "{{range .Endpoint.Ports}}{{.PublishedPort}} {{end}}";
     let ports = lab.manager()?.docker(&["service", "inspect", "--format", format, "shop_web"])?;

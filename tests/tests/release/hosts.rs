@@ -68,7 +68,7 @@ fn install(name: &str, package: Option<&str>) -> Result<DockerLab> {
 }
 
 fn address(host: &Engine) -> Result<String> {
-    sh(host, "nsenter --net=/run/netns/web ip -brief -4 address show eth0 | grep -o '10[0-9.]*'")
+    sh(host, "nsenter --net=/run/netns/web ip -brief -4 address show eth0 | grep -o '10[.][0-9.]*'")
 }
 
 #[test]

@@ -24,9 +24,9 @@ mod forward_rules;
 mod forward_stats;
 mod index;
 mod legacy;
-mod loopback_stats;
 mod marks;
 mod mesh;
+mod missed;
 mod nat;
 mod others;
 mod rule;
@@ -51,12 +51,13 @@ pub use self::{
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
     forward_stats::{ForwardStats, Traffic, forward_stats},
     legacy::Legacy,
-    loopback_stats::loopback_attempts,
     mesh::RestrictedPort,
+    missed::{MissedConnections, missed_connections},
     others::{OtherFirewall, drops_input, other_firewalls},
     selective::filters_selectively,
     standby::Standby,
     transit::{NoTransit, sync_transit_rules},
+    user_nat::masquerade_agent,
     watch::RulesetWatch,
 };
 #[doc(hidden)]

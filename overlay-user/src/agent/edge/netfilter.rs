@@ -10,8 +10,8 @@ use std::{
 use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
-        self, Fingerprint, FirewallError, FirewallPrograms, ForwardStats, NoTransit, OtherFirewall,
-        RuleChange, Rules, Standby, Translation,
+        self, Fingerprint, FirewallError, FirewallPrograms, ForwardStats, MissedConnections, NoTransit,
+        OtherFirewall, RuleChange, Rules, Standby, Translation,
     },
     forwarding::{Family, Forwarding},
     host_ports,
@@ -35,9 +35,9 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn flush_udp_conntrack(&self, changes: &[RuleChange], local: &BTreeSet<IpAddr>) -> io::Result<()>;
     fn drop_counts(&self) -> Result<BTreeMap<DropReason, u64>, FirewallError>;
     fn forward_stats(&self, rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError>;
-    fn loopback_attempts(&self, rules: &Rules) -> Result<u64, FirewallError>;
+    fn missed_connections(&self, rules: &Rules) -> Result<MissedConnections, FirewallError>;
     fn has_opened(&self, other: &OtherFirewall) -> bool;
-    fn docker_user(&self) -> Option<Problem>;
+    fn docker_user(&self, rules: Option<&Rules>) -> Option<Problem>;
     fn reserve(&self) -> Reserve;
 
     // Sysctls.
@@ -98,16 +98,16 @@ impl Netfilter for Nftables {
         firewall::forward_stats(rules)
     }
 
-    fn loopback_attempts(&self, rules: &Rules) -> Result<u64, FirewallError> {
-        firewall::loopback_attempts(rules)
+    fn missed_connections(&self, rules: &Rules) -> Result<MissedConnections, FirewallError> {
+        firewall::missed_connections(rules)
     }
 
     fn has_opened(&self, other: &OtherFirewall) -> bool {
         self.programs.has_opened(other)
     }
 
-    fn docker_user(&self) -> Option<Problem> {
-        self.programs.docker_user()
+    fn docker_user(&self, rules: Option<&Rules>) -> Option<Problem> {
+        self.programs.docker_user().or_else(|| rules.and_then(firewall::masquerade_agent))
     }
 
     fn reserve(&self) -> Reserve {

@@ -23,6 +23,7 @@ impl Firewall {
             // A host endpoint that a user added is meant to be reachable from containers.
             let is_open = network.host || !(network.egress || binding.published_only);
             let pods = cluster.pod_cidrs.contains_key(id.network());
+            let may_have_portmap = bindings.attachments().any(|(other, _)| other.network() == id.network());
             let bridges =
                 state.underlay().filter(|_| network.egress && !pods).map(|host| &host.container_bridges);
             let meshed = frontends
@@ -59,7 +60,7 @@ impl Firewall {
                 },
                 no_transit: Vec::new(),
                 loopback_source: endpoint.ips.iter().copied().chain(vteps).find(IpAddr::is_ipv4),
-                has_loopback_flows: self.kernel.has_foreign_localnet(&binding.ifname),
+                has_loopback_flows: may_have_portmap && self.kernel.has_foreign_localnet(&binding.ifname),
                 logs_drops: self.logs_drops,
                 restricted_ports: self.restricted_ports(cluster, &restricted, id.network()),
             })

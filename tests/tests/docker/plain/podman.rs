@@ -29,6 +29,11 @@ pub(super) fn several_networks(site: &ComposeLab) -> Result<()> {
         ("back", "back", "<192.0.2.80>"),
         ("front", "front", "<>"),
         ("own", &format!("front --dns {RESOLVER}"), "<192.0.2.80>"),
+        (
+            "gateway",
+            "back --dns $(podman network inspect -f '{{(index .Subnets 0).Gateway}}' back)",
+            "<192.0.2.80>",
+        ),
         ("replaced", "back --dns 127.0.0.9", "<>"),
     ] {
         site.podman_run(&format!("--name {name} --network {flags}"), "web")?;

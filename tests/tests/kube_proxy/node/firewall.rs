@@ -44,6 +44,42 @@ fn ip_masq_agent_does_not_hide_the_client_of_a_node_port() -> Result<()> {
     assert!(!is_noted());
     cluster.node(0).run(&["iptables-nft", "-t", "nat", "-N", "IP-MASQ-AGENT"])?;
     wait_for("the note on its exemptions", CONVERGE_TIMEOUT, is_noted);
+    let pods = addresses::CLUSTER_CIDRS[0];
+    cluster.node(0).run(&[
+        "sh",
+        "-c",
+        &format!("iptables-nft -t nat -I POSTROUTING -s {pods} -j NETMAP --to {pods}"),
+    ])?;
+    wait_for("the remedy ends the note", CONVERGE_TIMEOUT, || !is_noted());
+    Ok(())
+}
+
+#[test]
+fn a_firewall_that_drops_the_cluster_ip_as_a_source_is_reported() -> Result<()> {
+    let mut cluster = Cluster::start("kpinput", 1)?;
+    cluster.add_pod_with_ports(0, "client", &[])?;
+    let (node, own) = (cluster.node(0), addresses::node(0));
+    let _backend = Backend::serve(node, "host", TARGET)?;
+    cluster.apply(&Service::new("host", VIPS, TARGET, vec![Endpoint::ready(own, Some(0))]));
+    cluster.sync()?;
+    let status_after = |client| {
+        ask_briefly(client, Protocol::Tcp, (VIPS.v4, Service::PORT));
+        cluster.lab.hosts[0].status().expect("status")
+    };
+    let is_reported = |client| status_after(client)["problems"].to_string().contains("host_backend_blocked");
+    let input = |rule: &str| {
+        node.run(&["sh", "-c", &format!("iptables-nft -I INPUT -p tcp --dport {TARGET} {rule}")])
+    };
+    input("! -i lo -j DROP")?;
+    input(&format!("-s {} -j ACCEPT", addresses::SERVICE_CIDRS[0]))?;
+    assert_answers(node, (VIPS, Service::PORT), "host", own);
+    // With kube-proxy, the pod would be dropped too.
+    let audits = || status_after(&cluster.pod("client").netns)["audit"]["runs"].as_u64().expect("a count");
+    let first = audits();
+    wait_for("a whole audit", CONVERGE_TIMEOUT, || audits() >= first + 2);
+    assert!(!is_reported(node), "the remedy is in place");
+    node.run(&["iptables-nft", "-D", "INPUT", "1"])?;
+    wait_for("the report", CONVERGE_TIMEOUT, || is_reported(node));
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use overlay_model::cluster::Protocol;
 use super::{
     Interface, Rules, Translation,
     chains::{EXTERNAL_BACKEND, MESH, PUBLISHED, pod_interfaces},
-    loopback_stats,
+    missed,
     rule::{End, Rule},
 };
 
@@ -29,8 +29,9 @@ const LINK_LOCAL: IpNet = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfe80, 0,
 pub(super) fn balanced(interfaces: &[Interface]) -> Vec<Rule> {
     let rules = pod_interfaces(interfaces).flat_map(|iface| {
         let rule = Rule::new("has its backend").has_mark(FIREWALL_MASK, BALANCED).iifname(&iface.device);
-        iface.subnets.iter().map(move |subnet| {
-            rule.clone().in_family_of(subnet.addr()).mark(FIREWALL_MASK, 0).keep_destination(subnet.addr())
+        iface.subnets.iter().flat_map(move |subnet| {
+            let unmarked = rule.clone().in_family_of(subnet.addr()).mark(FIREWALL_MASK, 0);
+            [missed::count_before_input(rule.clone(), *subnet), unmarked.keep_destination(subnet.addr())]
         })
     });
     rules.collect()
@@ -129,7 +130,11 @@ pub(super) fn hairpin(interfaces: &[Interface]) -> Vec<Rule> {
         let remote = iface.host.iter().flatten().map(|ip| rule("other nodes").daddr(*ip).accept());
         let returned =
             iface.subnets.iter().map(|subnet| rule("a backend on this host").snat_to_daddr(subnet.addr()));
-        local.chain(remote).chain(returned).collect::<Vec<_>>()
+        local
+            .chain(remote)
+            .chain([missed::count_after_input(&iface.device)])
+            .chain(returned)
+            .collect::<Vec<_>>()
     };
     pod_interfaces(interfaces).flat_map(rules).collect()
 }
@@ -203,7 +208,7 @@ pub(super) fn sources(rules: &Rules) -> Vec<Rule> {
         .chain(neighbours)
         .chain(with_ports.map(return_path))
         .chain(pod_interfaces(interfaces).flat_map(|iface| keep_clients(iface, translations)))
-        .chain(loopback_stats::count(rules))
+        .chain(missed::count_loopback(rules))
         .collect()
 }
 

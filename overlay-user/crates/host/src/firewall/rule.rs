@@ -157,6 +157,12 @@ impl Rule {
         self.key(Key::Prefix(end, net.trunc()))
     }
 
+    /// Matches the other addresses of a subnet's family.
+    pub(super) fn not_in_subnet(self, end: End, net: IpNet) -> Self {
+        let address = self.address(end, net.addr());
+        address.masked(octets(net.netmask())).compare(Operator::NotEqual, octets(net.network()))
+    }
+
     /// Matches the destination address.
     pub(super) fn daddr(self, ip: IpAddr) -> Self {
         self.in_subnet(End::Destination, ip.into())

@@ -1,5 +1,7 @@
 //! Finds the administrator's rules in iptables' table `nat` that precede Docker's rules, and have no effect on ours.
 
+use std::net::UdpSocket;
+
 use ipnet::IpNet;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 use overlay_model::{
@@ -8,7 +10,8 @@ use overlay_model::{
 };
 
 use super::{
-    batch::ChainId,
+    Rules,
+    batch::{ChainId, EXPRESSIONS},
     docker_user::{target, value},
 };
 
@@ -27,7 +30,8 @@ fn before_mesh(rule: &str, mesh_ports: &[NodePort]) -> Option<Problem> {
         ("DOCKER-INGRESS", target) => target != "DNAT",
         _ => false,
     };
-    let listed = value(rule, "--dport").or_else(|| value(rule, "--dports")).filter(|_| is_own)?;
+    let listed =
+        value(rule, "--dport").or_else(|| value(rule, "--dports")).filter(|_| is_own && is_for_host(rule))?;
     let ranges = listed.split(',').filter_map(|range| {
         let (first, last) = range.split_once(':').unwrap_or((range, range));
         Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
@@ -37,13 +41,19 @@ fn before_mesh(rule: &str, mesh_ports: &[NodePort]) -> Option<Problem> {
             && ranges.clone().any(|range| range.contains(&at.port))
     };
     let at = mesh_ports.iter().find(is_listed)?;
-    let is_restriction = matches!(target(rule)?, "ACCEPT" | "RETURN") || rule.contains(" ! ");
+    let is_restriction = matches!(target(rule)?, "ACCEPT" | "RETURN") || rule.contains(" ! -s ");
     let code = if is_restriction { ProblemCode::RestrictionIgnored } else { ProblemCode::OptionIgnored };
     let message = format!("the rule `{rule}` in the table nat does not see the published port {at}");
     Some(
         Problem::new(code, message)
             .with_fix("restrict the port in DOCKER-USER instead, and delete that rule"),
     )
+}
+
+/// Whether a rule may be meant for this host's own addresses. Only those can be bound.
+fn is_for_host(rule: &str) -> bool {
+    let is_own = |prefix: &str| prefix.parse().is_ok_and(|to: IpNet| UdpSocket::bind((to.addr(), 0)).is_ok());
+    !rule.contains(" ! --dst-type LOCAL") && !rule.contains(" ! -d ") && value(rule, "-d").is_none_or(is_own)
 }
 
 /// Only a rule that translates a connection hides it from our masquerading.
@@ -59,11 +69,14 @@ fn exemption(program: &str, rule: &str, nat: &str, ours: &[IpNet]) -> Option<Pro
         .then(|| Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
 }
 
-/// The same for ip-masq-agent. Its chain is found without `iptables`, which the DaemonSet lacks.
-pub(super) fn masquerade_agent() -> Option<Problem> {
-    let exists =
-        |name: &&str| ChainId { family: NetfilterProtoFamily::IPv4, table: "nat", name }.get().is_ok();
-    let chain = ["IP-MASQ-AGENT", "IP-MASQ"].into_iter().find(exists)?;
+/// Notes the exemptions of ip-masq-agent, until a rule replaces them. Its chain is found without `iptables`, which the DaemonSet lacks.
+pub fn masquerade_agent(rules: &Rules) -> Option<Problem> {
+    rules.interfaces.iter().find(|iface| iface.pods && iface.egress)?;
+    let nat = |name| ChainId { family: NetfilterProtoFamily::IPv4, table: "nat", name };
+    let chain = ["IP-MASQ-AGENT", "IP-MASQ"].into_iter().find(|name| nat(name).get().is_ok())?;
+    if nat("POSTROUTING").rules().ok()?.iter().any(|rule| rule.contains(EXPRESSIONS, b"NETMAP")) {
+        return None;
+    }
     let message =
         format!("the chain {chain} of ip-masq-agent exempts no destination from overlay's masquerading");
     let fix = "to keep the pods' addresses, add `iptables -t nat -I POSTROUTING -s PODS -d DESTINATION -j NETMAP --to PODS`";
@@ -90,6 +103,9 @@ mod tests {
             ),
             ("PREROUTING -p tcp -m tcp --dport 80 -j REDIRECT --to-ports 81", Some(OptionIgnored)),
             ("PREROUTING -p tcp -m tcp --dport 81:90 -j RETURN", None),
+            ("PREROUTING -d 127.0.0.1/32 -p tcp -m tcp --dport 80 -j RETURN", Some(RestrictionIgnored)),
+            ("PREROUTING -d 203.0.113.77/32 -p tcp -m tcp --dport 80 -j RETURN", None),
+            ("PREROUTING -p tcp -m addrtype ! --dst-type LOCAL -m tcp --dport 80 -j REDIRECT", None),
             ("PREROUTING -p udp -m udp --dport 80 -j RETURN", None),
             ("DOCKER-INGRESS -p tcp -m tcp --dport 80 -j DNAT --to-destination 172.18.0.2:80", None),
             ("POSTROUTING -s 10.60.0.0/24 -d 192.0.2.0/24 -j RETURN", Some(OptionIgnored)),

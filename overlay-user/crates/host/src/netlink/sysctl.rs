@@ -41,10 +41,10 @@ pub fn set_arp_announce(device: &str) -> Result<(), SysctlError> {
     set(format!("{}/ipv4/conf/{device}/arp_announce", *NET), "2")
 }
 
-/// Sets whether loopback addresses may be routed through a device, unless another program needs that. The kernel takes any
+/// Sets whether loopback addresses may be routed through a device. The kernel takes any
 /// value but 0 as on, so 2 marks the setting as ours.
 pub fn set_route_localnet(device: &str, is_on: bool) -> Result<(), SysctlError> {
-    if has_foreign_localnet(device) {
+    if is_on && has_foreign_localnet(device) {
         return Ok(());
     }
     set(format!("{}/ipv4/conf/{device}/route_localnet", *NET), if is_on { "2" } else { "0" })

@@ -332,7 +332,10 @@ problem_codes! {
         "create the network with `-o policy`, which isolates each task until its rules apply";
     LoopbackAddressed, "loopback_addressed", Note,
         "a client has lately tried 127.0.0.1 for a NodePort, a pod's host port, or a port of a network without `publish`",
-        "connect to another address of the host, or give the container a host port at 127.0.0.1";
+        "unless it wants a server of the host, connect to another address of the host, or give the container a host port at 127.0.0.1";
+    HostBackendBlocked, "host_backend_blocked", Degraded,
+        "in the last minute, the host's firewall has dropped a connection to a Service's `hostNetwork` endpoint on this node",
+        "accept the Service CIDR as a source in this host's `INPUT` chain, as you do the pod CIDR";
     MacChanged, "mac_changed", Degraded,
         "a container or the `tuning` CNI plugin has changed an interface's MAC address, so its frames are dropped",
         "undo that, and request the address when the container is attached: with --mac, --mac-address, or the capability `mac` of overlay-cni";

@@ -9,8 +9,8 @@ use std::{
 use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
-        Fingerprint, FirewallError, ForwardRules, ForwardStats, NoTransit, OtherFirewall, RuleChange, Rules,
-        Translation,
+        Fingerprint, FirewallError, ForwardRules, ForwardStats, MissedConnections, NoTransit, OtherFirewall,
+        RuleChange, Rules, Translation,
     },
     forwarding::{Family, Forwarding},
 };
@@ -72,8 +72,8 @@ impl Netfilter for FakeHost {
         Ok(Vec::new())
     }
 
-    fn loopback_attempts(&self, _: &Rules) -> Result<u64, FirewallError> {
-        Ok(0)
+    fn missed_connections(&self, _: &Rules) -> Result<MissedConnections, FirewallError> {
+        Ok(MissedConnections::default())
     }
 
     fn has_foreign_localnet(&self, _: &str) -> bool {
@@ -84,7 +84,7 @@ impl Netfilter for FakeHost {
         true
     }
 
-    fn docker_user(&self) -> Option<overlay_model::problem::Problem> {
+    fn docker_user(&self, _: Option<&Rules>) -> Option<overlay_model::problem::Problem> {
         None
     }
 

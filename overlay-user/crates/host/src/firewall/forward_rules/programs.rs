@@ -16,7 +16,7 @@ use ipnet::IpNet;
 use overlay_model::{cluster::NodePort, problem::Problem};
 
 use super::{ForwardRules, firewalld, legacy};
-use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation, user_nat};
+use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation};
 
 /// The devices that need accept rules, and their subnets and Swarm ports.
 struct Request {
@@ -59,11 +59,7 @@ impl FirewallPrograms {
 
     /// A rule in `DOCKER-USER` or in the table `nat` that missed our networks at the last sync.
     pub fn docker_user(&self) -> Option<Problem> {
-        self.docker_user
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-            .or_else(user_nat::masquerade_agent)
+        self.docker_user.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether a firewall has our rules for `ForwardRules::LikeDocker`, so that only the administrator's drop such traffic.

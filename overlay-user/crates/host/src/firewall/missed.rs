@@ -1,0 +1,69 @@
+//! Counts the connections that fail here, and would work with kube-proxy's or Docker's rules.
+
+use std::collections::BTreeSet;
+
+use ipnet::IpNet;
+
+use super::{
+    FirewallError, Rules,
+    batch::{self, USERDATA},
+    chains::pod_interfaces,
+    forward_stats::packets,
+    none_if_missing,
+    rule::{End, Rule},
+};
+
+/// The comments that identify the counting rules.
+const AT_LOOPBACK: &str = "not published at loopback";
+const BEFORE_INPUT: &str = "to a backend on this host";
+const AFTER_INPUT: &str = "to a backend on this host, accepted";
+
+/// Those connections since the table was installed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MissedConnections {
+    /// They tried a published port at 127.0.0.1, where it is not forwarded.
+    pub at_loopback: u64,
+    /// The programs returned them to a backend on this host, and an `INPUT` chain dropped them. It sees the VIP as their source.
+    pub to_host_backends: u64,
+}
+
+/// The rules for the `postrouting` hook. They miss the connections that kube-proxy or `portmap` has translated.
+pub(super) fn count_loopback(rules: &Rules) -> impl Iterator<Item = Rule> {
+    let ports = || rules.translations.iter().filter(|port| port.to.is_ipv4());
+    let open: BTreeSet<_> =
+        ports().filter(|port| port.is_loopback()).map(|port| (port.protocol, port.port)).collect();
+    let closed =
+        ports().filter(move |port| port.address.is_none() && !open.contains(&(port.protocol, port.port)));
+    closed.map(|port| {
+        Rule::new(AT_LOOPBACK).daddr([127, 0, 0, 1].into()).port(port.protocol, port.port).counted().accept()
+    })
+}
+
+/// Counts those of the `balanced` connections that are not from these pods, and are for this host.
+pub(super) fn count_before_input(balanced: Rule, pods: IpNet) -> Rule {
+    Rule { comment: BEFORE_INPUT, ..balanced }.not_in_subnet(End::Source, pods).daddr_local().counted()
+}
+
+/// Counts them again, after the rules for all other traffic of the device.
+pub(super) fn count_after_input(device: &str) -> Rule {
+    Rule::new(AFTER_INPUT).iifname(device).counted()
+}
+
+/// Reads the counters. `rules` must be the installed rules.
+pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallError> {
+    if pod_interfaces(&rules.interfaces).next().is_none() && count_loopback(rules).next().is_none() {
+        return Ok(MissedConnections::default());
+    }
+    let installed = none_if_missing(batch::rules(batch::TABLE))?.unwrap_or_default();
+    let sum = |comment| -> u64 {
+        installed
+            .iter()
+            .filter(|rule| rule.get(USERDATA).and_then(batch::text) == Some(comment))
+            .filter_map(packets)
+            .sum()
+    };
+    Ok(MissedConnections {
+        at_loopback: sum(AT_LOOPBACK),
+        to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
+    })
+}

@@ -1,0 +1,30 @@
+//! Reports the recent connections that `overlay_host::firewall::missed_connections` has counted.
+
+use std::time::{Duration, Instant};
+
+use overlay_host::firewall::MissedConnections;
+use overlay_model::problem::ProblemCode;
+
+use crate::agent::health::{Health, WatchedCounter};
+
+/// How long each kind is reported.
+const LOOPBACK_TIME: Duration = Duration::from_mins(5);
+const HOST_BACKEND_TIME: Duration = Duration::from_mins(1);
+
+#[derive(Default)]
+pub(super) struct MissedMonitor {
+    at_loopback: WatchedCounter,
+    to_host_backends: WatchedCounter,
+}
+
+impl MissedMonitor {
+    pub(super) fn report(&mut self, missed: MissedConnections, health: &mut Health) {
+        let is_recent = self.at_loopback.observe(missed.at_loopback, Instant::now(), LOOPBACK_TIME);
+        let message = "a client has tried a port at 127.0.0.1 that is forwarded only at the other addresses of this host";
+        health.set(ProblemCode::LoopbackAddressed, is_recent.then(|| message.to_owned()));
+        let is_recent =
+            self.to_host_backends.observe(missed.to_host_backends, Instant::now(), HOST_BACKEND_TIME);
+        let message = "this host's firewall drops connections to a Service's endpoint on this host: INPUT sees the ClusterIP as their source";
+        health.set(ProblemCode::HostBackendBlocked, is_recent.then(|| message.to_owned()));
+    }
+}
