@@ -10,6 +10,7 @@ mod guard;
 mod network;
 mod ports;
 mod problems;
+mod rejoin;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use std::{
     net::IpAddr,
     path::PathBuf,
     sync::{
-        Mutex, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -29,7 +30,7 @@ use overlay_api::types::NetworkCreate;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::network::network_of;
-use self::problems::Problems;
+use self::{problems::Problems, rejoin::Rejoins};
 use super::{
     agent::{AgentApi, AgentError},
     engine::Dockerd,
@@ -72,6 +73,7 @@ pub(super) struct Driver<A> {
     /// Whether the agent encrypts a network whose options do not say.
     encrypts_by_default: bool,
     problems: Mutex<Problems>,
+    rejoins: Mutex<Rejoins>,
     /// The allocated networks that the cluster does not have yet.
     allocated: Mutex<BTreeMap<String, NetworkCreate>>,
     /// Held while they are created.
@@ -103,6 +105,10 @@ impl<A: AgentApi> Driver<A> {
         self.pool_names.lock().unwrap_or_else(PoisonError::into_inner).remove(&pool)
     }
 
+    fn rejoins(&self) -> MutexGuard<'_, Rejoins> {
+        self.rejoins.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn new(agent: A, scope: Scope, store: Store) -> Self {
         Self {
             agent,
@@ -111,6 +117,7 @@ impl<A: AgentApi> Driver<A> {
             store: Mutex::new(store),
             encrypts_by_default: false,
             problems: Mutex::default(),
+            rejoins: Mutex::default(),
             allocated: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
             allocations: Part::default(),
@@ -237,7 +244,7 @@ impl<A: AgentApi> Driver<A> {
         })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Store> {
+    fn lock(&self) -> MutexGuard<'_, Store> {
         // A panic cannot leave partial changes, since they are made on a copy.
         self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }

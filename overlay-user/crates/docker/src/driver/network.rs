@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use ipnet::IpNet;
 use overlay_api::types::{NetworkCreate, NetworkInfo};
 use overlay_util::words::{list, quoted};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Driver, DriverError, DriverResult, Scope, driver_error};
 use crate::{
@@ -101,7 +101,12 @@ impl<A: AgentApi> Driver<A> {
         if self.scope == Scope::Cluster {
             network.honoured = honoured(&request.options, options.egress, ensured.container_labels);
         }
-        self.update(|content| _ = content.networks.insert(request.network_id, network))
+        self.update(|content| _ = content.networks.insert(request.network_id.clone(), network))?;
+        if self.scope == Scope::Swarm {
+            let at = self.rejoins().join(&request.network_id, Instant::now());
+            sleep_until(at).await;
+        }
+        Ok(())
     }
 
     /// The cluster network of a request without the option `network`: the one that the IPAM options name, or else the one with its
@@ -126,6 +131,7 @@ impl<A: AgentApi> Driver<A> {
 
     /// Removes a network that no local container uses any more.
     pub(crate) async fn delete_network(&self, request: NetworkRequest) -> DriverResult<()> {
+        self.rejoins().leave(&request.network_id, Instant::now());
         let known = self.read(|content| content.networks.get(&request.network_id).cloned());
         let Some(network) = known else { return Ok(()) };
         self.update(|content| {
