@@ -5,6 +5,7 @@
 
 mod network;
 mod resolvers;
+mod spec;
 
 use std::{
     ffi::OsString,
@@ -16,7 +17,7 @@ use overlay_api::types::{Attachment, PortPublish, PortsPublish};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::network::Network;
+use self::{network::Network, spec::Spec};
 use super::{
     Code, Result,
     attach::{Request, enter, host_port},
@@ -83,10 +84,17 @@ async fn create() -> Result<Value> {
 async fn setup(netns: &str) -> Result<Value> {
     let exec: Exec = decode(&read_input()?)?;
     let (mut request, container, agent) = (exec.request(netns)?, enter(netns)?, exec.network.agent());
-    // As in aardvark-dns, a container's resolvers replace those of its network.
     let network = agent.network(&request.network).await?;
+    let spec = Spec::of(&exec.container_id).await.unwrap_or_else(|error| {
+        eprintln!("overlay: cannot read the container's settings: {error:#}");
+        Spec::default()
+    });
+    for warning in spec.ignored(&agent, &network.name).await {
+        eprintln!("overlay: {warning}");
+    }
+    // As in aardvark-dns, a container's resolvers replace those of its network.
     if network.dns {
-        let mut own = resolvers::of_container(&exec.container_id).await;
+        let mut own = resolvers::of_container(&spec);
         // A gateway is our own server.
         own.retain(|ip| !network.gateways.contains(&ip.to_string()));
         if !own.is_empty() {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, TcpStream};
 
 use overlay_lab::{Receive as _, run, wait_for};
+use serde_json::json;
 
 use crate::{
     call::ip,
@@ -51,4 +52,20 @@ fn a_client_at_loopback_is_noted_where_a_port_is_not_forwarded() {
     let is_noted = |port| status_after(port)["notes"].to_string().contains("loopback_addressed");
     assert!(!is_noted(8086), "the port is not published");
     wait_for("the note", TIMEOUT, || is_noted(8085));
+}
+
+#[test]
+fn a_client_at_ipv6_loopback_is_noted_unless_it_falls_back() {
+    let nodes = Nodes::new("cnilocal6", 1);
+    let (host, (pod, call)) = (nodes.host(0), nodes.pod(0, "a"));
+    call.with("runtimeConfig", json!({ "portMappings": [{ "hostPort": 8080, "containerPort": 80 }] })).add();
+    let _server = pod.listen_tcp("[::]:80").expect("bound");
+    let connect = |ip: &str| host.netns.enter(|| TcpStream::connect((ip, 8080))).expect("entered");
+    let is_noted = || {
+        connect("::1").expect_err("refused");
+        host.status().expect("status")["notes"].to_string().contains("a port at ::1")
+    };
+    wait_for("the note", TIMEOUT, is_noted);
+    connect("127.0.0.1").expect("served");
+    wait_for("the note ends", TIMEOUT, || !is_noted());
 }

@@ -14,16 +14,25 @@ const HOST_BACKEND_TIME: Duration = Duration::from_mins(1);
 #[derive(Default)]
 pub(super) struct MissedMonitor {
     at_loopback: WatchedCounter,
+    at_ipv6_loopback: WatchedCounter,
+    served_at_loopback: WatchedCounter,
     to_host_backends: WatchedCounter,
 }
 
 impl MissedMonitor {
     pub(super) fn report(&mut self, missed: MissedConnections, health: &mut Health) {
-        let is_recent = self.at_loopback.observe(missed.at_loopback, Instant::now(), LOOPBACK_TIME);
-        let message = "a client has tried a port at 127.0.0.1 that is forwarded only at the other addresses of this host";
-        health.set(ProblemCode::LoopbackAddressed, is_recent.then(|| message.to_owned()));
-        let is_recent =
-            self.to_host_backends.observe(missed.to_host_backends, Instant::now(), HOST_BACKEND_TIME);
+        let now = Instant::now();
+        let at_ipv4 = self.at_loopback.observe(missed.at_loopback, now, LOOPBACK_TIME);
+        let at_ipv6 = self.at_ipv6_loopback.observe(missed.at_ipv6_loopback, now, LOOPBACK_TIME);
+        let is_served = self.served_at_loopback.observe(missed.served_at_loopback, now, LOOPBACK_TIME);
+        let address = at_ipv4.then_some("127.0.0.1").or((at_ipv6 && !is_served).then_some("::1"));
+        let message = |ip| {
+            format!(
+                "a client has tried a port at {ip} that is forwarded only at other addresses of this host"
+            )
+        };
+        health.set(ProblemCode::LoopbackAddressed, address.map(message));
+        let is_recent = self.to_host_backends.observe(missed.to_host_backends, now, HOST_BACKEND_TIME);
         let message = "this host's firewall drops connections to a Service's endpoint on this host: INPUT sees the ClusterIP as their source";
         health.set(ProblemCode::HostBackendBlocked, is_recent.then(|| message.to_owned()));
     }

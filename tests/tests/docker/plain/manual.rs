@@ -105,7 +105,7 @@ fn variations(site: &ComposeLab) -> Result<()> {
         refused(site.sh(0, &format!("{CREATE} {flags} bad")), &[words])?;
     }
     let early = "overlay policy add early --network empty --for endpoint:later --allow-to none 2>&1";
-    site.sh(0, &format!("{CREATE} --subnet 10.68.0.0/24 -o egress empty"))?;
+    site.sh(0, &format!("{CREATE} --subnet 10.68.0.0/24 -o egress -o network=empty empty"))?;
     site.prints(0, early, "DNS queries that dockerd forwards")?;
     site.sh(0, "overlay policy delete early; docker network rm empty")?;
     site.sh(0, "docker run -d --name local --network out -p 127.0.0.1:8083:80 -p 8084:80 --label overlay.allow-ips=10.66.0.200 nginx")?;

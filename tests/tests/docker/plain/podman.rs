@@ -53,7 +53,17 @@ pub(super) fn several_networks(site: &ComposeLab) -> Result<()> {
 
     site.sh(1, &format!("podman network update --dns-add {RESOLVER} front; podman restart -t 0 front"))?;
     site.prints(1, "podman exec front getent hosts www.example.test", "192.0.2.80")?;
-    with_bridges(site).context("in a bridge too")
+    with_bridges(site).context("in a bridge too")?;
+    ignored_settings(site)
+}
+
+fn ignored_settings(site: &ComposeLab) -> Result<()> {
+    site.sh(1, "overlay service add labelled --network front --select container-label:role=db")?;
+    let flags = "--label overlay.allow-from=none --label role=db --label other=db --health-cmd true --health-interval disable";
+    let printed = site.podman_run(&format!("--network front {flags}"), "web 2>&1")?;
+    let warned = ["overlay.allow-from", "role", "health checks", "other"].map(|word| printed.contains(word));
+    ensure!(warned == [true, true, true, false], "{printed}");
+    Ok(())
 }
 
 /// Podman lists the servers in a random order, so each of them must know all names.

@@ -1,11 +1,14 @@
 //! Counts the connections that fail here, and would work with kube-proxy's or Docker's rules.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, Ipv6Addr},
+};
 
 use ipnet::IpNet;
 
 use super::{
-    FirewallError, Rules,
+    FirewallError, Rules, Translation,
     batch::{self, USERDATA},
     chains::pod_interfaces,
     forward_stats::packets,
@@ -15,6 +18,8 @@ use super::{
 
 /// The comments that identify the counting rules.
 const AT_LOOPBACK: &str = "not published at loopback";
+const AT_IPV6_LOOPBACK: &str = "not published at ::1";
+pub(super) const FROM_LOOPBACK: &str = "from loopback";
 const BEFORE_INPUT: &str = "to a backend on this host";
 const AFTER_INPUT: &str = "to a backend on this host, accepted";
 
@@ -23,6 +28,10 @@ const AFTER_INPUT: &str = "to a backend on this host, accepted";
 pub struct MissedConnections {
     /// They tried a published port at 127.0.0.1, where it is not forwarded.
     pub at_loopback: u64,
+    /// They tried `::1` for a port that is forwarded at 127.0.0.1.
+    pub at_ipv6_loopback: u64,
+    /// For comparison, those that were forwarded from 127.0.0.1, to which most clients of `::1` fall back.
+    pub served_at_loopback: u64,
     /// The programs returned them to a backend on this host, and an `INPUT` chain dropped them. It sees the VIP as their source.
     pub to_host_backends: u64,
 }
@@ -32,10 +41,17 @@ pub(super) fn count_loopback(rules: &Rules) -> impl Iterator<Item = Rule> {
     let ports = || rules.translations.iter().filter(|port| port.to.is_ipv4());
     let open: BTreeSet<_> =
         ports().filter(|port| port.is_loopback()).map(|port| (port.protocol, port.port)).collect();
-    let closed =
-        ports().filter(move |port| port.address.is_none() && !open.contains(&(port.protocol, port.port)));
-    closed.map(|port| {
-        Rule::new(AT_LOOPBACK).daddr([127, 0, 0, 1].into()).port(port.protocol, port.port).counted().accept()
+    let everywhere = ports().filter(|port| port.address.is_none());
+    let (ipv4_only, closed): (Vec<_>, Vec<_>) =
+        everywhere.partition(|port| open.contains(&(port.protocol, port.port)));
+    let kinds = [
+        (AT_LOOPBACK, Ipv4Addr::LOCALHOST.into(), closed),
+        (AT_IPV6_LOOPBACK, Ipv6Addr::LOCALHOST.into(), ipv4_only),
+    ];
+    kinds.into_iter().flat_map(|(comment, ip, ports)| {
+        ports.into_iter().map(move |port: &Translation| {
+            Rule::new(comment).daddr(ip).port(port.protocol, port.port).counted().accept()
+        })
     })
 }
 
@@ -64,6 +80,8 @@ pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallEr
     };
     Ok(MissedConnections {
         at_loopback: sum(AT_LOOPBACK),
+        at_ipv6_loopback: sum(AT_IPV6_LOOPBACK),
+        served_at_loopback: sum(FROM_LOOPBACK),
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
     })
 }
