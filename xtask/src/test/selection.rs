@@ -67,7 +67,10 @@ const WITH_OLDER_RELEASE: [(Tier, &str, Release); 7] = [
 ];
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
+    // Each starts its own agents under emulation.
+    (Tier::Encryption, "nat::"),
     (Tier::Encryption, "sites::"),
+    (Tier::Encryption, "wire::"),
     // A cluster with the maximum number of endpoints takes minutes of CPU time.
     (Tier::Cluster, "full::"),
     // The simulator has the same histories.
