@@ -184,7 +184,7 @@ impl Request {
     }
 
     async fn limit(&self, container: &Container, link: &Link) -> Result<(), RtnlError> {
-        let limits = Limits { egress: self.egress, ingress: self.ingress, ifb: ifb_name(&self.attachment) };
+        let limits = Limits::new(self.egress, self.ingress, ifb_name(&self.attachment));
         if let Some(limit) = limits.egress {
             container.limit_egress(link, limit).await?;
         }

@@ -107,11 +107,12 @@ mod tests {
             (0, beyond, beyond, Some("ingress")),
             (0, beyond, 0, Some("ingress")),
         ] {
-            let limits = Limits { egress: limit, ingress: limit, ..Limits::default() };
-            let now = Usage { limits, sent_bytes, received_bytes, shaped_bytes };
+            let mut now = Usage::default();
+            (now.sent_bytes, now.received_bytes, now.shaped_bytes) =
+                (sent_bytes, received_bytes, shaped_bytes);
+            assert_eq!(exceeded(&Usage::default(), &now, Duration::from_secs(5)), None);
+            now.limits = Limits::new(limit, limit, String::new());
             assert_eq!(exceeded(&Usage::default(), &now, Duration::from_secs(5)), expected, "{now:?}");
-            let unlimited = Usage { limits: Limits::default(), ..now };
-            assert_eq!(exceeded(&Usage::default(), &unlimited, Duration::from_secs(5)), None);
         }
     }
 }

@@ -21,6 +21,7 @@ use super::{
 
 /// The limits of a container's interface.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Limits {
     /// The limit of what it sends.
     pub egress: Option<Limit>,
@@ -30,8 +31,16 @@ pub struct Limits {
     pub ifb: String,
 }
 
+impl Limits {
+    /// The limits of an interface whose ifb device, if it needs one, has this name.
+    pub const fn new(egress: Option<Limit>, ingress: Option<Limit>, ifb: String) -> Self {
+        Self { egress, ingress, ifb }
+    }
+}
+
 /// The counters of a limited interface.
 #[derive(Clone, Debug, Default)]
+#[non_exhaustive]
 pub struct Usage {
     /// Its limits.
     pub limits: Limits,
@@ -45,6 +54,7 @@ pub struct Usage {
 
 /// A container's interface.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ContainerEnd {
     /// Its attributes.
     pub link: Link,
