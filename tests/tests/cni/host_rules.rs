@@ -33,6 +33,33 @@ fn the_administrators_snat_precedes_masquerading() {
 }
 
 #[test]
+fn rules_that_miss_a_network_with_only_egress_are_reported() {
+    let nodes = Nodes::bare("cnimiss", 1);
+    nodes.create("blue --subnet 10.1.0.0/16 --egress");
+    let (host, (_pod, call)) = (nodes.host(0), nodes.pod(0, "a"));
+    call.add();
+    for (code, rules, remedy) in [
+        (
+            "option_ignored",
+            "-t nat -N VPN; $0 -t nat -A VPN -d 192.0.2.0/24 -j ACCEPT; $0 -t nat -A POSTROUTING -j VPN",
+            "-t nat -I VPN -d 192.0.2.0/24 -s 10.1.0.0/16 -j NETMAP --to 10.1.0.0/16",
+        ),
+        (
+            "restriction_ignored",
+            "-N DOCKER-USER; $0 -A FORWARD -j DOCKER-USER; $0 -A DOCKER-USER -i br-+ -d 192.0.2.1 -j DROP",
+            "-I DOCKER-USER -i ov-+ -d 192.0.2.1 -j DROP",
+        ),
+    ] {
+        for (arguments, is_reported) in [(rules, true), (remedy, false)] {
+            host.netns.run(&["sh", "-ec", &format!("$0 {arguments}"), "iptables"]).expect("added");
+            wait_for(arguments, TIMEOUT, || {
+                host.status().expect("status").to_string().contains(code) == is_reported
+            });
+        }
+    }
+}
+
+#[test]
 fn a_client_at_loopback_is_noted_where_a_port_is_not_forwarded() {
     let nodes = Nodes::new("cnilocal", 1);
     let host = nodes.host(0);
@@ -55,17 +82,17 @@ fn a_client_at_loopback_is_noted_where_a_port_is_not_forwarded() {
 }
 
 #[test]
-fn a_client_at_ipv6_loopback_is_noted_unless_it_falls_back() {
+fn a_client_at_ipv6_loopback_is_noted_beside_one_that_is_served() {
     let nodes = Nodes::new("cnilocal6", 1);
     let (host, (pod, call)) = (nodes.host(0), nodes.pod(0, "a"));
     call.with("runtimeConfig", json!({ "portMappings": [{ "hostPort": 8080, "containerPort": 80 }] })).add();
-    let _server = pod.listen_tcp("[::]:80").expect("bound");
+    let server = pod.listen_tcp("[::]:80").expect("bound");
     let connect = |ip: &str| host.netns.enter(|| TcpStream::connect((ip, 8080))).expect("entered");
     let is_noted = || {
-        connect("::1").expect_err("refused");
+        connect("127.0.0.1").expect("served");
+        server.accept().expect("accepted");
         host.status().expect("status")["notes"].to_string().contains("a port at ::1")
     };
-    wait_for("the note", TIMEOUT, is_noted);
-    connect("127.0.0.1").expect("served");
-    wait_for("the note ends", TIMEOUT, || !is_noted());
+    assert!(!is_noted(), "no client has tried it");
+    wait_for("the note", TIMEOUT, || connect("::1").is_err() && is_noted());
 }

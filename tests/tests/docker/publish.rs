@@ -96,10 +96,10 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
 fn every_kind_of_port(lab: &DockerLab) -> Result<()> {
     // Without IPVS, Docker adds no DNAT rule for its mesh.
     for engine in &lab.engines {
-        iptables(engine, "-t nat -N MESH")?;
-        iptables(engine, "-t nat -A MESH -p tcp --dport 8080 -j DNAT --to 192.0.2.9")?;
+        let _may_exist = iptables(engine, "-t nat -N DOCKER-INGRESS");
+        iptables(engine, "-t nat -I DOCKER-INGRESS -p tcp --dport 8080 -j DNAT --to 192.0.2.9")?;
         for chain in ["PREROUTING", "OUTPUT"] {
-            iptables(engine, &format!("-t nat -I {chain} -m addrtype --dst-type LOCAL -j MESH"))?;
+            iptables(engine, &format!("-t nat -I {chain} -m addrtype --dst-type LOCAL -j DOCKER-INGRESS"))?;
         }
     }
     let format = "{{range .Endpoint.Ports}}{{.PublishedPort}} {{end}}";

@@ -24,6 +24,7 @@ mod forward_rules;
 mod forward_stats;
 mod index;
 mod legacy;
+mod listing;
 mod marks;
 mod mesh;
 mod missed;

@@ -85,8 +85,8 @@ impl Firewall {
         health.set(ProblemCode::Firewall, error);
         // If no network needs rules in the other firewalls, those that may be left are removed once.
         if has_problem
-            || rules.needs_forward_rules()
-            || self.applied.as_ref().is_none_or(Rules::needs_forward_rules)
+            || rules.concerns_other_firewalls()
+            || self.applied.as_ref().is_none_or(Rules::concerns_other_firewalls)
         {
             health.set(
                 ProblemCode::ForwardRules,

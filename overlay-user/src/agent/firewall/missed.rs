@@ -15,7 +15,6 @@ const HOST_BACKEND_TIME: Duration = Duration::from_mins(1);
 pub(super) struct MissedMonitor {
     at_loopback: WatchedCounter,
     at_ipv6_loopback: WatchedCounter,
-    served_at_loopback: WatchedCounter,
     to_host_backends: WatchedCounter,
 }
 
@@ -24,8 +23,7 @@ impl MissedMonitor {
         let now = Instant::now();
         let at_ipv4 = self.at_loopback.observe(missed.at_loopback, now, LOOPBACK_TIME);
         let at_ipv6 = self.at_ipv6_loopback.observe(missed.at_ipv6_loopback, now, LOOPBACK_TIME);
-        let is_served = self.served_at_loopback.observe(missed.served_at_loopback, now, LOOPBACK_TIME);
-        let address = at_ipv4.then_some("127.0.0.1").or((at_ipv6 && !is_served).then_some("::1"));
+        let address = at_ipv4.then_some("127.0.0.1").or(at_ipv6.then_some("::1"));
         let message = |ip| {
             format!(
                 "a client has tried a port at {ip} that is forwarded only at other addresses of this host"

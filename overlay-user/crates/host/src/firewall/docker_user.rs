@@ -8,7 +8,12 @@ use overlay_model::{
     problem::{Problem, ProblemCode},
 };
 
-use super::{Legacy, OWN_DEVICES, OtherFirewall, forward_rules::run_program, other_firewalls, user_nat};
+use super::{
+    Legacy, OWN_DEVICES, OtherFirewall,
+    forward_rules::run_program,
+    listing::{self, chain_of, reachable, target, value},
+    other_firewalls, user_nat,
+};
 
 const CHAIN: &str = "DOCKER-USER";
 /// The bridge that our networks replace for published ports.
@@ -39,25 +44,33 @@ struct Rule<'s> {
 
 /// The most serious such rule that has no equivalent for `ours`, or one of `user_nat`.
 pub(super) fn check(ours: &[IpNet], mesh_ports: &[NodePort]) -> Option<Problem> {
-    let used = |legacy: &Legacy| ours.iter().any(|subnet| subnet.addr().is_ipv4() == legacy.is_v4);
-    let programs = Legacy::BOTH.into_iter().filter(used).filter_map(|legacy| {
-        let firewalls = other_firewalls(legacy.is_v4);
-        if firewalls.contains(&OtherFirewall::Docker) || firewalls.contains(&OtherFirewall::Ufw) {
-            return Some(if legacy.is_v4 { "iptables" } else { "ip6tables" });
-        }
-        legacy.has_filter().then(|| legacy.program().ok())?
-    });
-    let found = programs.flat_map(|program| {
+    let found = Legacy::BOTH.into_iter().filter_map(|family| {
+        let ours: Vec<_> =
+            ours.iter().copied().filter(|subnet| subnet.addr().is_ipv4() == family.is_v4).collect();
+        let program = ours.first().and_then(|_| program(family))?;
         let list = |table| run_program(program, &["--wait", "5", "--table", table, "--list-rules"]).ok();
         let [filter, nat] = ["filter", "nat"].map(|table| list(table).unwrap_or_default());
-        [user_nat::find(program, &nat, ours, mesh_ports), find(program, &filter, &nat, ours)]
+        Some([user_nat::find(program, &nat, &ours, mesh_ports), find(program, &filter, &nat, &ours)])
     });
-    found.flatten().max_by_key(|problem| problem.code.severity())
+    found.flatten().flatten().max_by_key(|problem| problem.code.severity())
+}
+
+/// The variant of iptables that the host uses for an address family.
+fn program(family: Legacy) -> Option<&'static str> {
+    let firewalls = other_firewalls(family.is_v4);
+    if firewalls.contains(&OtherFirewall::Docker) || firewalls.contains(&OtherFirewall::Ufw) {
+        Some(if family.is_v4 { "iptables" } else { "ip6tables" })
+    } else if family.has_filter() {
+        family.program().ok()
+    } else {
+        user_nat::nft_chain(family.is_v4, "POSTROUTING").get().ok()?;
+        Some(if family.is_v4 { "iptables-nft" } else { "ip6tables-nft" })
+    }
 }
 
 /// The same for the listings of two tables.
 fn find(program: &str, filter: &str, nat: &str, ours: &[IpNet]) -> Option<Problem> {
-    let texts = reachable(filter);
+    let texts = reachable(&listing::rules(filter), CHAIN, |_| true);
     texts.iter().find(|text| is_restriction(text))?;
     if let Some(rule) = texts.iter().find(|text| is_restriction(text) && is_within_network(text, ours)) {
         let message = format!("the rule `-A {rule}` does not see the traffic between containers");
@@ -84,39 +97,9 @@ fn find(program: &str, filter: &str, nat: &str, ours: &[IpNet]) -> Option<Proble
     Some(Problem::new(code, message).with_fix(fix))
 }
 
-/// The rules of `CHAIN` and of the chains that it leads to, each from the name of its chain on.
-fn reachable(filter: &str) -> Vec<&str> {
-    let (mut chains, mut rules, mut next) = (vec![CHAIN], Vec::new(), 0);
-    while let Some(chain) = chains.get(next).copied() {
-        for rule in
-            filter.lines().filter_map(|line| line.strip_prefix("-A ")).filter(|rule| chain_of(rule) == chain)
-        {
-            chains.extend(target(rule).filter(|target| !chains.contains(target)));
-            rules.push(rule);
-        }
-        next += 1;
-    }
-    rules
-}
-
-fn chain_of(rule: &str) -> &str {
-    rule.split(' ').next().unwrap_or_default()
-}
-
-/// The value of an option that is not negated.
-pub(super) fn value<'r>(rule: &'r str, option: &str) -> Option<&'r str> {
-    let words: Vec<_> = rule.split(' ').collect();
-    let (before, rest) = words.split_at(words.iter().position(|word| *word == option)?);
-    rest.get(1).copied().filter(|_| before.last() != Some(&"!"))
-}
-
 fn is_within_network(rule: &str, ours: &[IpNet]) -> bool {
     let ends = ["-s", "-d"].map(|option| value(rule, option)?.parse::<IpNet>().ok());
     ours.iter().any(|subnet| ends.iter().all(|end| end.is_some_and(|end| subnet.contains(&end))))
-}
-
-pub(super) fn target(rule: &str) -> Option<&str> {
-    rule.rsplit_once(" -j ").or_else(|| rule.rsplit_once(" -g "))?.1.split(' ').next()
 }
 
 fn is_restriction(rule: &str) -> bool {

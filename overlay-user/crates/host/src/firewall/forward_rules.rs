@@ -7,7 +7,7 @@ mod programs;
 
 pub use self::programs::FirewallPrograms;
 pub(super) use self::programs::run as run_program;
-use super::{FirewallError, Rules};
+use super::{FirewallError, Interface, Rules};
 
 /// The chain in which Docker leaves the first say to the administrator, and how the names of all its chains begin.
 const DOCKER_USER: &str = "DOCKER-USER";
@@ -39,6 +39,18 @@ impl Rules {
     fn forwarded_devices(&self, kind: ForwardRules) -> Vec<&str> {
         let interfaces = self.interfaces.iter().filter(|iface| iface.forward_rules == kind);
         interfaces.map(|iface| iface.device.as_str()).collect()
+    }
+
+    /// The interfaces whose containers the administrator's rules for a bridge would match.
+    fn like_bridges(&self) -> impl Iterator<Item = &Interface> + Clone {
+        let interfaces = self.interfaces.iter();
+        interfaces
+            .filter(|iface| iface.forward_rules == ForwardRules::LikeDocker || iface.egress && !iface.pods)
+    }
+
+    /// Whether another firewall needs our rules, or may have rules that miss our networks.
+    pub fn concerns_other_firewalls(&self) -> bool {
+        self.needs_forward_rules() || self.like_bridges().next().is_some()
     }
 
     /// Whether another firewall must accept any traffic.

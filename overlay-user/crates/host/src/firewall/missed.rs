@@ -19,19 +19,17 @@ use super::{
 /// The comments that identify the counting rules.
 const AT_LOOPBACK: &str = "not published at loopback";
 const AT_IPV6_LOOPBACK: &str = "not published at ::1";
-pub(super) const FROM_LOOPBACK: &str = "from loopback";
 const BEFORE_INPUT: &str = "to a backend on this host";
 const AFTER_INPUT: &str = "to a backend on this host, accepted";
 
 /// Those connections since the table was installed.
 #[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct MissedConnections {
     /// They tried a published port at 127.0.0.1, where it is not forwarded.
     pub at_loopback: u64,
     /// They tried `::1` for a port that is forwarded at 127.0.0.1.
     pub at_ipv6_loopback: u64,
-    /// For comparison, those that were forwarded from 127.0.0.1, to which most clients of `::1` fall back.
-    pub served_at_loopback: u64,
     /// The programs returned them to a backend on this host, and an `INPUT` chain dropped them. It sees the VIP as their source.
     pub to_host_backends: u64,
 }
@@ -81,7 +79,6 @@ pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallEr
     Ok(MissedConnections {
         at_loopback: sum(AT_LOOPBACK),
         at_ipv6_loopback: sum(AT_IPV6_LOOPBACK),
-        served_at_loopback: sum(FROM_LOOPBACK),
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
     })
 }

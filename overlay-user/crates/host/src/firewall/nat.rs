@@ -190,10 +190,7 @@ fn keep_clients(iface: &Interface, ports: &[Translation]) -> impl Iterator<Item 
 pub(super) fn sources(rules: &Rules) -> Vec<Rule> {
     let Rules { interfaces, translations } = rules;
     let loopback = rules.loopback_interfaces().map(|iface| {
-        let rule = Rule::new(missed::FROM_LOOPBACK)
-            .oifname(&iface.device)
-            .in_subnet(End::Source, LOOPBACK)
-            .counted();
+        let rule = Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK);
         if let Some(ip) = iface.loopback_source { rule.snat_to(ip) } else { rule.masquerade() }
     });
     // Other tables also forward ports to pods: those of kube-proxy and portmap.

@@ -18,7 +18,7 @@ use overlay_model::{cluster::NodePort, problem::Problem};
 use super::{ForwardRules, firewalld, legacy};
 use crate::firewall::{Legacy, OtherFirewall, Rules, docker_user, generation};
 
-/// The devices that need accept rules, and their subnets and Swarm ports.
+/// The devices that need accept rules, and the subnets and Swarm ports that the administrator's rules may miss.
 struct Request {
     devices: BTreeSet<String>,
     subnets: Vec<IpNet>,
@@ -34,10 +34,11 @@ pub struct FirewallPrograms {
 }
 
 impl FirewallPrograms {
-    /// Requests a sync, without waiting for it. Does nothing until an interface has needed these rules.
+    /// Requests a sync, without waiting for it. Does nothing until an interface has replaced a bridge.
     pub fn sync(&mut self, rules: &Rules) {
         let devices = rules.forwarded_devices(ForwardRules::LikeDocker);
-        if devices.is_empty() && self.thread.is_none() {
+        let interfaces = rules.like_bridges();
+        if interfaces.clone().next().is_none() && self.thread.is_none() {
             return;
         }
         let thread = self.thread.get_or_insert_with(|| {
@@ -46,7 +47,6 @@ impl FirewallPrograms {
             thread::spawn(move || serve(&receiver, &has_failed, &docker_user));
             sender
         });
-        let interfaces = rules.interfaces.iter().filter(|iface| devices.contains(&iface.device.as_str()));
         let mesh_ports = interfaces.clone().flat_map(|iface| iface.mesh_ports.clone()).collect();
         let subnets = interfaces.flat_map(|iface| iface.subnets.clone()).collect();
         if thread
@@ -79,8 +79,9 @@ fn serve(requests: &Receiver<Request>, has_failed: &AtomicBool, found: &Mutex<Op
     while let Ok(first) = requests.recv() {
         let Request { devices, subnets, mesh_ports } = requests.try_iter().last().unwrap_or(first);
         let names: Vec<&str> = devices.iter().map(String::as_str).collect();
-        let result = legacy::sync(&names).and(firewalld::sync(&devices, &previous));
-        let error = result.err().map(|error| error.to_string());
+        let has_work = !devices.is_empty() || !previous.is_empty() || last_error.is_some();
+        let result = has_work.then(|| legacy::sync(&names).and(firewalld::sync(&devices, &previous)));
+        let error = result.and_then(Result::err).map(|error| error.to_string());
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!(error, "cannot update the accept rules in the host's firewall");
         }
