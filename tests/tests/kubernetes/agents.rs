@@ -34,6 +34,8 @@ pub(crate) fn ipv6_only() -> Result<()> {
     let second = attach(far, "second")?;
     ensure!(second == "fd44:0:0:2::4", "an agent without its state allocated {second}");
     reaches(near, FAR)?;
+    has_problems(far, &["state_lost"; 2])?;
+    far.sh("rm /var/lib/overlay/bindings.json.lost /var/lib/overlay/pods.json.lost")?;
     has_problems(far, &[])?;
     relists(&lab)
 }
