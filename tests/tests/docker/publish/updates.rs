@@ -142,11 +142,14 @@ fn echo(mut stream: &TcpStream) -> Result<()> {
 /// Counts the requests that fail until an update has this state.
 fn update(lab: &DockerLab, options: &[&str], state: &str) -> Result<usize> {
     lab.service_update("web", options)?;
-    let mut failed = 0;
+    let (start, mut failed) = (Instant::now(), 0);
     until(state, 2 * CONVERGE_TIMEOUT, || {
         let requests =
             lab.engines.iter().map(|engine| client_address(external_client(lab), engine.address, 8080));
-        failed += requests.filter(Result::is_err).count();
+        for error in requests.filter_map(Result::err) {
+            println!("a request fails after {:.1?}: {error:#}", start.elapsed());
+            failed += 1;
+        }
         thread::sleep(Duration::from_millis(300));
         let now = lab.manager()?.docker(&[
             "service",

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
+use super::MeshPort;
+
 /// The label in which `docker stack deploy` names the stack.
 pub(super) const STACK_LABEL: &str = "com.docker.stack.namespace";
 
@@ -71,14 +73,14 @@ struct Attachment {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Endpoint {
-    ports: Option<Vec<Port>>,
+    ports: Option<Vec<MeshPort>>,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Port {
-    #[serde(default)]
-    publish_mode: String,
+impl Spec {
+    /// The ports that it requests. A published port of 0 is the swarm's choice.
+    pub(super) fn ports(&self) -> impl Iterator<Item = &MeshPort> {
+        self.endpoint.iter().flat_map(|endpoint| endpoint.ports.iter().flatten())
+    }
 }
 
 /// The stack that a label names, if the service is named as one of that stack.
@@ -94,7 +96,6 @@ impl From<&Spec> for ServiceSpec {
         };
         let task = spec.task_template.as_ref();
         let networks = task.and_then(|task| task.networks.as_ref()).or(spec.networks.as_ref());
-        let ports = || spec.endpoint.iter().flat_map(|endpoint| endpoint.ports.iter().flatten());
         Self {
             labels: ours(spec.labels.as_ref()),
             container_labels: ours(task.and_then(|task| task.container_spec.as_ref()?.labels.as_ref()))
@@ -105,8 +106,8 @@ impl From<&Spec> for ServiceSpec {
                 spec.labels.as_ref().and_then(|labels| labels.get(STACK_LABEL).cloned()),
             ),
             networks: networks.into_iter().flatten().map(|network| network.target.clone()).collect(),
-            has_host_ports: ports().any(|port| port.publish_mode == "host"),
-            has_mesh_ports: ports().any(|port| port.publish_mode != "host"),
+            has_host_ports: spec.ports().any(|port| port.publish_mode == "host"),
+            has_mesh_ports: spec.ports().any(|port| port.publish_mode != "host"),
             has_resolvers: task
                 .and_then(|task| task.container_spec.as_ref()?.dns.as_ref()?.nameservers.as_ref())
                 .is_some_and(|servers| !servers.is_empty()),

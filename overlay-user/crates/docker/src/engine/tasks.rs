@@ -18,8 +18,6 @@ use super::{
 const TASKS: &str = "/tasks?filters=%7B%22desired-state%22%3A%5B%22running%22%2C%22remove%22%5D%7D";
 /// The states of a service whose tasks are being replaced.
 const UPDATING: [&str; 2] = ["updating", "rollback_started"];
-/// The states of a service whose tasks have all been replaced.
-const COMPLETE: [&str; 2] = ["completed", "rollback_completed"];
 
 /// A service on a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,8 +158,9 @@ impl Services {
         let requested = self.requested.get_mut(name).filter(|requested| !requested.ids.is_empty());
         let is_published = requested.is_some();
         if let Some(requested) = requested {
+            let is_complete = service.is_complete();
             for task in tasks.iter().filter(|task| task.is_starting() || task.is_running()) {
-                updates.record(&task.id, &requested.mesh, COMPLETE.contains(&service.update_state()));
+                updates.record(&task.id, &requested.mesh, is_complete);
             }
             requested.follow(name, &mut running, updates);
         }

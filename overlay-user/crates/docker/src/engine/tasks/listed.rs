@@ -3,7 +3,7 @@
 //! Only the fields needed, and without bollard: its task type has no addresses, and it fails on a service that is being
 //! updated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_model::cluster::ServiceId;
 use serde::Deserialize;
@@ -16,6 +16,8 @@ use crate::{
 
 /// The states of a task between its assignment to a node and `running`.
 const STARTING: [&str; 5] = ["assigned", "accepted", "preparing", "ready", "starting"];
+/// The states of a service whose tasks have all been replaced.
+const COMPLETE: [&str; 2] = ["completed", "rollback_completed"];
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Service {
@@ -108,6 +110,16 @@ impl Service {
         vips.filter_map(|vip| Some((id(vip)?.to_string(), bare(&vip.address)))).collect()
     }
 
+    /// Whether all its tasks have the allocated ports. A rollback that replaces no task may complete before the swarm's
+    /// allocator has restored them.
+    pub(super) fn is_complete(&self) -> bool {
+        let ports = self.endpoint.ports.iter().flatten();
+        let allocated: BTreeSet<_> =
+            ports.flat_map(|port| [(port.published_port, port.target_port), (0, port.target_port)]).collect();
+        COMPLETE.contains(&self.update_state())
+            && self.spec.ports().all(|port| allocated.contains(&(port.published_port, port.target_port)))
+    }
+
     pub(super) fn update_state(&self) -> &str {
         self.update.as_ref().map_or("", |update| &update.state)
     }
@@ -156,4 +168,30 @@ impl Network {
 /// Strips the prefix length from an address.
 fn bare(address: &str) -> String {
     address.split('/').next().unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rollback_is_complete_once_its_ports_are_allocated() {
+        for (state, published, allocated_target, expected) in [
+            ("rollback_completed", 8080, 80, true),
+            ("rollback_completed", 0, 80, true),
+            ("rollback_completed", 8080, 81, false),
+            ("rollback_started", 8080, 80, false),
+        ] {
+            let ports = |published, target| json!({ "Ports": [{ "PublishedPort": published, "TargetPort": target }] });
+            let listed = json!({
+                "ID": "1",
+                "Spec": { "Name": "web", "EndpointSpec": ports(published, 80) },
+                "Endpoint": ports(8080, allocated_target),
+                "UpdateStatus": { "State": state },
+            });
+            assert_eq!(Service::deserialize(&listed).expect("a service").is_complete(), expected, "{listed}");
+        }
+    }
 }
