@@ -257,9 +257,11 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
 
     async fn hold_network(&self, name: &str, created: bool) -> Result<(), AgentError> {
         let path = &format!("{}/hold", network_path(name));
-        self.call(|client| async move { client.post(path, &NetworkHold { created }, &[], TIMEOUT).await })
-            .await
-            .map(|_: NetworkInfo| ())
+        self.call(
+            |client| async move { client.post(path, &NetworkHold { created }, &[], BLOCKING_TIMEOUT).await },
+        )
+        .await
+        .map(|_: NetworkInfo| ())
     }
 
     async fn release_network(&self, name: &str) -> Result<(), AgentError> {

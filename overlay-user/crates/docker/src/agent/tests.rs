@@ -30,6 +30,8 @@ async fn a_slow_agent_is_waited_for_as_long_as_an_engine_waits() {
     assert_eq!(agent.create_network(&create).await.expect("made").vni, 42);
     let (_dir, agent) = slow(BLUE.to_owned());
     assert_eq!(agent.network("blue").await.expect("there").vni, 42);
+    let (_dir, agent) = slow(BLUE.to_owned());
+    agent.hold_network("blue", true).await.expect("held");
     let (_dir, agent) = slow(format!("[{BLUE}]"));
     assert_eq!(agent.networks().await.expect("listed").len(), 1);
     let (_dir, agent) = slow(r#"{"ip":"10.1.0.7"}"#.to_owned());
