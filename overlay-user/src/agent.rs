@@ -225,6 +225,7 @@ async fn run_loop(
     let mut ruleset = RulesetWatch::start();
     loop {
         heartbeat.beat();
+        notify.alive();
         let (is_settling, due) = {
             let agent = agent.lock().await;
             (agent.encryption.is_settling(&agent.state), agent.schedule.next_due())
@@ -250,7 +251,7 @@ async fn run_loop(
                 heap::trim();
             }
             _ = key_tick.tick(), if is_settling => agent.lock().await.update(Update::KeyTick).await,
-            () = notify.due() => notify.alive(),
+            () = notify.due() => {}
         }
     }
 }

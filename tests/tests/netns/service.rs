@@ -16,7 +16,7 @@ use overlay_tests::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The watchdog interval. The agent sends two keep-alives per interval.
+/// The watchdog interval. The agent sends at least two keep-alives per interval.
 const WATCHDOG: Duration = Duration::from_millis(400);
 /// Timeout for every wait.
 const LIMIT: Duration = Duration::from_secs(10);

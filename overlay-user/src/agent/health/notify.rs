@@ -3,33 +3,24 @@
 use std::{io, time::Duration};
 
 use sd_notify::NotifyState;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep};
 
 /// The connection to the service manager.
 pub(in crate::agent) struct Notify {
     /// The last status line sent.
     status: String,
-    /// The watchdog timer, if the service has a watchdog.
-    watchdog: Option<Interval>,
+    /// The watchdog's timeout, if the service has a watchdog.
+    watchdog: Option<Duration>,
+    pinged_at: Instant,
     /// Whether the last notification failed, so that a failure is logged once.
     failing: bool,
 }
 
 impl Notify {
-    /// Reads `NOTIFY_SOCKET` and `WATCHDOG_USEC` from the environment. Needs a tokio runtime.
+    /// Reads `NOTIFY_SOCKET` and `WATCHDOG_USEC` from the environment.
     pub(in crate::agent) fn from_env() -> Self {
-        let watchdog = Self::watchdog_interval().map(|period| {
-            let mut watchdog = interval(period);
-            // One ping is enough after a stall.
-            watchdog.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            watchdog
-        });
-        Self { status: String::new(), watchdog, failing: false }
-    }
-
-    /// Half the watchdog's timeout, as `sd_watchdog_enabled(3)` advises.
-    fn watchdog_interval() -> Option<Duration> {
-        sd_notify::watchdog_enabled().map(|limit| limit / 2).filter(|period| !period.is_zero())
+        let watchdog = sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero());
+        Self { status: String::new(), watchdog, pinged_at: Instant::now(), failing: false }
     }
 
     /// Reports that everything is installed and the API is up.
@@ -47,19 +38,19 @@ impl Notify {
         }
     }
 
-    /// Waits until `alive` is due. Never returns without a watchdog.
-    pub(in crate::agent) async fn due(&mut self) {
-        match &mut self.watchdog {
-            Some(watchdog) => {
-                watchdog.tick().await;
-            }
+    /// Wakes an idle loop in time for `alive`. Never returns without a watchdog.
+    pub(in crate::agent) async fn due(&self) {
+        match self.watchdog {
+            Some(timeout) => sleep(timeout / 2).await,
             None => std::future::pending().await,
         }
     }
 
-    /// Pings the watchdog. The loop itself must call this, or a hang would go unnoticed.
+    /// Pings the watchdog, unless it has just done so. The loop calls this before every event, so that a slow one has nearly
+    /// the whole timeout, and a hang is still noticed.
     pub(in crate::agent) fn alive(&mut self) {
-        if self.watchdog.is_some() {
+        if self.watchdog.is_some_and(|timeout| self.pinged_at.elapsed() >= timeout / 10) {
+            self.pinged_at = Instant::now();
             self.send(&[NotifyState::Watchdog]);
         }
     }
@@ -77,5 +68,20 @@ impl Notify {
             tracing::warn!(%error, "cannot notify the service manager");
         }
         self.failing = result.is_err();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_event_starts_with_nine_tenths_of_the_timeout() {
+        let mut notify = Notify { watchdog: Some(Duration::from_secs(30)), ..Notify::from_env() };
+        for (event_seconds, seconds_since_ping) in [(2, 2), (1, 0), (14, 0), (1, 1)] {
+            sleep(Duration::from_secs(event_seconds)).await;
+            notify.alive();
+            assert_eq!(notify.pinged_at.elapsed().as_secs(), seconds_since_ping);
+        }
     }
 }
