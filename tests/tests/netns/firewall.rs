@@ -1,6 +1,7 @@
 //! The nftables table `inet overlay`, tested with real connections between containers, a host and the outside.
 
 mod coexistence;
+mod exemptions;
 mod growth;
 
 use std::{

@@ -20,6 +20,8 @@ mod conntrack;
 mod deny;
 mod docker_user;
 mod drops;
+mod exemptions;
+mod expression;
 mod forward_rules;
 mod forward_stats;
 mod index;
@@ -49,6 +51,7 @@ use self::{
 pub use self::{
     conntrack::{RuleChange, flush_udp_conntrack},
     drops::{DropLog, DroppedPacket, drop_counts},
+    exemptions::ignored_exemption,
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
     forward_stats::{ForwardStats, Traffic, forward_stats},
     legacy::Legacy,
@@ -58,7 +61,6 @@ pub use self::{
     selective::filters_selectively,
     standby::Standby,
     transit::{NoTransit, sync_transit_rules},
-    user_nat::masquerade_agent,
     watch::RulesetWatch,
 };
 #[doc(hidden)]

@@ -107,7 +107,7 @@ impl Netfilter for Nftables {
     }
 
     fn docker_user(&self, rules: Option<&Rules>) -> Option<Problem> {
-        self.programs.docker_user().or_else(|| rules.and_then(firewall::masquerade_agent))
+        self.programs.docker_user().or_else(|| rules.and_then(firewall::ignored_exemption))
     }
 
     fn reserve(&self) -> Reserve {

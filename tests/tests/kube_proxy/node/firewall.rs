@@ -39,10 +39,12 @@ fn ip_masq_agent_does_not_hide_the_client_of_a_node_port() -> Result<()> {
     let is_noted = || {
         cluster.lab.hosts[0]
             .status()
-            .is_ok_and(|status| status["notes"].to_string().contains("ip-masq-agent"))
+            .is_ok_and(|status| status["notes"].to_string().contains("IP-MASQ-AGENT"))
     };
     assert!(!is_noted());
-    cluster.node(0).run(&["iptables-nft", "-t", "nat", "-N", "IP-MASQ-AGENT"])?;
+    let rules =
+        "$0 -N $1; $0 -A $1 -d 192.168.0.0/16 -j RETURN; $0 -A $1 -j MASQUERADE; $0 -I POSTROUTING -j $1";
+    cluster.node(0).run(&["sh", "-ec", rules, "iptables-nft -t nat", "IP-MASQ-AGENT"])?;
     wait_for("the note on its exemptions", CONVERGE_TIMEOUT, is_noted);
     let pods = addresses::CLUSTER_CIDRS[0];
     cluster.node(0).run(&[

@@ -32,8 +32,7 @@ impl Attributes {
 
     /// The value of a NUL-terminated attribute; empty if it is missing or not UTF-8.
     pub(super) fn text(&self, kind: u16) -> &str {
-        let bytes = self.get(kind).and_then(|value| value.split(|byte| *byte == 0).next());
-        str::from_utf8(bytes.unwrap_or_default()).unwrap_or_default()
+        text(self.get(kind).unwrap_or_default())
     }
 
     /// Whether the value of an attribute contains these bytes.
@@ -50,6 +49,11 @@ impl Attributes {
     pub(super) fn up_to(&self, last: u16) -> impl Iterator<Item = (u16, &[u8])> {
         self.0.range(..=last).map(|(kind, value)| (*kind, value.as_slice()))
     }
+}
+
+/// The text before the first NUL; empty if it is not UTF-8.
+pub(super) fn text(bytes: &[u8]) -> &str {
+    str::from_utf8(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).unwrap_or_default()
 }
 
 impl NetlinkDeserializable for Attributes {

@@ -50,7 +50,7 @@ pub(super) fn check(ours: &[IpNet], mesh_ports: &[NodePort]) -> Option<Problem> 
         let program = ours.first().and_then(|_| program(family))?;
         let list = |table| run_program(program, &["--wait", "5", "--table", table, "--list-rules"]).ok();
         let [filter, nat] = ["filter", "nat"].map(|table| list(table).unwrap_or_default());
-        Some([user_nat::find(program, &nat, &ours, mesh_ports), find(program, &filter, &nat, &ours)])
+        Some([user_nat::find(&nat, mesh_ports), find(program, &filter, &nat, &ours)])
     });
     found.flatten().flatten().max_by_key(|problem| problem.code.severity())
 }
@@ -64,7 +64,7 @@ fn program(family: Legacy) -> Option<&'static str> {
         family.program().ok()
     } else {
         user_nat::nft_chain(family.is_v4, "POSTROUTING").get().ok()?;
-        Some(if family.is_v4 { "iptables-nft" } else { "ip6tables-nft" })
+        Some(family.nft_name())
     }
 }
 

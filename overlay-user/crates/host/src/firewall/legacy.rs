@@ -24,13 +24,22 @@ impl Legacy {
         if self.is_v4 { "iptables-legacy" } else { "ip6tables-legacy" }
     }
 
+    /// The program of iptables-nft for the same address family.
+    pub(super) const fn nft_name(self) -> &'static str {
+        if self.is_v4 { "iptables-nft" } else { "ip6tables-nft" }
+    }
+
     /// Whether it has any table.
     pub fn is_used(self) -> bool {
         !self.tables().is_empty()
     }
 
     pub(super) fn has_filter(self) -> bool {
-        self.tables().lines().any(|name| name == "filter")
+        self.has_table("filter")
+    }
+
+    pub(super) fn has_table(self, table: &str) -> bool {
+        self.tables().lines().any(|name| name == table)
     }
 
     /// The program cannot tell, because it creates a table in order to list it.

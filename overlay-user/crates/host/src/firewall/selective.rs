@@ -9,6 +9,8 @@ use std::{collections::BTreeMap, io};
 
 use ipnet::IpNet;
 
+use super::expression::Verdict;
+
 /// The new connections of a network's containers to external hosts.
 #[derive(Clone, Copy)]
 struct Egress<'a> {
@@ -58,14 +60,6 @@ impl Match {
             Self::Some | Self::Unknown => self,
         }
     }
-}
-
-enum Verdict {
-    Accept,
-    Drop,
-    Return,
-    Jump(String),
-    Goto(String),
 }
 
 struct Rule {

@@ -7,13 +7,11 @@ use super::super::{
     attributes::Attributes,
     batch::{self, ChainId, USERDATA},
     drops,
+    expression::{XT_INFO, XT_NAME},
 };
 
 /// `NFTA_RULE_HANDLE`.
 const HANDLE: u16 = 3;
-/// `NFTA_TARGET_NAME` and `NFTA_MATCH_NAME`, and `NFTA_MATCH_INFO`.
-const XT_NAME: u16 = 1;
-const XT_INFO: u16 = 3;
 /// `NFTA_NAT_TYPE` and `NFT_NAT_SNAT`.
 const NAT_TYPE: u16 = 1;
 const SNAT: u32 = 0;
