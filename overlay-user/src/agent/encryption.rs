@@ -150,7 +150,7 @@ impl Encryption {
             }
         }
         if round == state.active_round() {
-            self.absent.add_to(&mut peers, vteps, state);
+            self.absent.add_to(&mut peers);
         }
         let desired = DeviceConfig { port: self.port(round), key, peers: Some(&peers) };
         let device = host.wireguard(round.side(), desired, &guarded).await?;

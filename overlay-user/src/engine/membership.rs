@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use overlay_api::{server::ApiResult, types::GossipStatus};
 use overlay_gossip::transport::Queries;
 use overlay_model::{
-    cluster::{EndpointId, NodePort, PortRanges, Vteps, policy::Bypass},
+    cluster::{Cluster, EndpointId, Node, NodePort, PortRanges, Vteps, policy::Bypass},
     problem::{Problem, ProblemCode},
     wireguard::NodeKey,
 };
@@ -48,6 +48,9 @@ pub(crate) trait Membership: Sync {
 
     /// All nodes with their liveness.
     async fn members(&self) -> Vec<Member>;
+
+    /// The members that a cluster lacks, as it does the dead ones.
+    async fn absent_from(&self, cluster: &Cluster) -> Vec<Node>;
 
     /// Records that the host of a silent node is up.
     async fn record_reply(&self, node: &str);

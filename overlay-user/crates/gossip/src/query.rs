@@ -7,7 +7,7 @@ use std::{
 };
 
 use overlay_model::{
-    cluster::{Cluster, EndpointId, ServiceId},
+    cluster::{Cluster, EndpointId, Node, ServiceId},
     tables::event::Event,
 };
 
@@ -18,7 +18,7 @@ use super::{
     membership::{
         ipam::{Ipam, IpamProblem},
         record::{Key, LostEdit, Record, StoredPolicy},
-        resolve::{Conflict, View},
+        resolve::{self, Conflict, View},
     },
     transport::{SharedRing, Snapshot},
 };
@@ -158,6 +158,11 @@ impl Gossip {
     /// The time since each peer's last heartbeat.
     pub async fn silences(&self) -> BTreeMap<String, Duration> {
         self.with_engine(Gossiper::silences).await
+    }
+
+    /// The members that a cluster lacks, as it does the dead ones.
+    pub async fn absent_from(&self, cluster: &Cluster) -> Vec<Node> {
+        self.with_engine(|engine| resolve::absent_nodes(engine.machine.known(), cluster)).await
     }
 
     /// All nodes, including this one and those that are down.

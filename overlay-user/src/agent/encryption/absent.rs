@@ -4,62 +4,50 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_host::netlink::wireguard;
 use overlay_model::{
-    cluster::Vteps,
+    cluster::{Node, Vteps},
     tables::state::{Peer, PeerEndpoint, State},
-    wireguard::{PublicKey, Round},
+    wireguard::PublicKey,
 };
 
-use crate::engine::Member;
-
-/// The peers of the nodes without a public address, in the active round.
+/// The peers of the dead nodes without a public address, in the active round.
 #[derive(Default)]
 pub(in crate::agent) struct AbsentPeers {
-    round: Round,
-    peers: BTreeMap<PublicKey, Kept>,
-}
-
-struct Kept {
-    node: String,
-    /// Without allowed IPs, so that it can send nothing but keepalives.
-    peer: Peer,
-    is_absent: bool,
-    /// Its counter at the last check since it has been absent.
-    received_bytes: Option<u64>,
+    /// Without allowed IPs, so that they can send nothing but keepalives.
+    peers: BTreeMap<PublicKey, Peer>,
+    /// Their counters at the last update.
+    received_bytes: BTreeMap<PublicKey, u64>,
 }
 
 impl AbsentPeers {
-    /// Remembers the present ones among the peers of the active round, and adds the absent ones to them.
-    pub(super) fn add_to(&mut self, peers: &mut BTreeMap<PublicKey, Peer>, vteps: Vteps, state: &State) {
-        let is_same_round = std::mem::replace(&mut self.round, state.active_round()) == self.round;
-        let is_present = |node: &str| state.cluster().is_some_and(|cluster| cluster.nodes.contains_key(node));
-        self.peers.retain(|key, kept| is_same_round && !is_present(&kept.node) && !peers.contains_key(key));
-        for (key, kept) in &mut self.peers {
-            kept.is_absent = true;
-            peers.insert(*key, kept.peer.clone());
-        }
-        let nodes = state.nat_peers(vteps).filter(|node| node.nat.public_address.is_none());
-        for (node, key) in nodes.flat_map(|node| node.keys.iter().map(move |key| (node, key.key))) {
-            let Some(peer) = peers.get(&key) else { continue };
-            let peer = Peer { vteps: BTreeSet::new(), endpoint: PeerEndpoint::Roaming, ..*peer };
-            self.peers
-                .insert(key, Kept { node: node.name.clone(), peer, is_absent: false, received_bytes: None });
+    /// Adds them to the peers of the active round.
+    pub(super) fn add_to(&self, peers: &mut BTreeMap<PublicKey, Peer>) {
+        for (key, peer) in &self.peers {
+            peers.entry(*key).or_insert_with(|| peer.clone());
         }
     }
 
-    pub(in crate::agent) fn has_any(&self) -> bool {
-        self.peers.values().any(|kept| kept.is_absent)
-    }
-
-    /// Forgets the nodes that are no members any more, and returns those that have sent something since the last call.
-    pub(in crate::agent) fn returned(&mut self, members: &[Member]) -> Vec<String> {
-        self.peers.retain(|_, kept| members.iter().any(|member| member.name == kept.node));
-        // The audit reports a device that cannot be read.
-        let counters = wireguard::received_bytes(self.round.side()).unwrap_or_default();
-        let absent = self.peers.iter_mut().filter(|(_, kept)| kept.is_absent);
-        let returned = absent.filter_map(|(key, kept)| {
-            let bytes = *counters.get(key)?;
-            (kept.received_bytes.replace(bytes)? < bytes).then(|| kept.node.clone())
-        });
-        returned.collect()
+    /// Finds them among the members that the cluster lacks. Returns those that have sent something since the last update.
+    pub(in crate::agent) fn update(&mut self, absent: Vec<Node>, own: Vteps, state: &State) -> Vec<String> {
+        let (before, round) = (std::mem::take(self), state.active_round());
+        let (mut counters, mut returned) = (None, Vec::new());
+        for node in
+            absent.into_iter().filter(|node| state.is_across_nat(node) && node.nat.public_address.is_none())
+        {
+            let key = node.keys.iter().find(|key| key.round == round);
+            let (Some(key), Some(to)) = (key, own.destination_for(&node.vteps)) else { continue };
+            self.peers.insert(
+                key.key,
+                Peer { to, port: key.port, vteps: BTreeSet::new(), endpoint: PeerEndpoint::Roaming },
+            );
+            // The audit reports a device that cannot be read.
+            let counters =
+                counters.get_or_insert_with(|| wireguard::received_bytes(round.side()).unwrap_or_default());
+            let bytes = counters.get(&key.key).copied().unwrap_or_default();
+            self.received_bytes.insert(key.key, bytes);
+            if before.received_bytes.get(&key.key).is_some_and(|before| *before < bytes) {
+                returned.push(node.name);
+            }
+        }
+        returned
     }
 }

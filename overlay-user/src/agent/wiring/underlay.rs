@@ -99,10 +99,12 @@ impl Agent {
             self.encryption.advance_rotation(&mut self.state, &mut self.health);
         }
         self.encryption.observe(&self.state, self.underlay.probes());
-        if self.encryption.absent.has_any()
+        if let Some(cluster) = self.state.cluster().filter(|_| self.state.encrypts())
             && let Some(membership) = self.engine.membership()
         {
-            for node in self.encryption.absent.returned(&membership.members().await) {
+            for node in
+                self.encryption.absent.update(membership.absent_from(cluster).await, vteps, &self.state)
+            {
                 membership.record_reply(&node).await;
             }
         }

@@ -13,7 +13,7 @@ use overlay_gossip::{
     transport::Queries,
 };
 use overlay_model::{
-    cluster::{EndpointId, NodePort, PortRanges, Vteps, policy::Bypass},
+    cluster::{Cluster, EndpointId, Node, NodePort, PortRanges, Vteps, policy::Bypass},
     problem::{Problem, ProblemCode},
     wireguard::NodeKey,
 };
@@ -75,6 +75,10 @@ impl Membership for GossipEngine {
             .into_iter()
             .filter_map(|peer| member(silences.get(&peer.name).copied(), peer))
             .collect()
+    }
+
+    async fn absent_from(&self, cluster: &Cluster) -> Vec<Node> {
+        self.gossip.absent_from(cluster).await
     }
 
     async fn record_reply(&self, node: &str) {

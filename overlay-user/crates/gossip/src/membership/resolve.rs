@@ -25,6 +25,7 @@ use super::{
     record::{Definition, NetworkRecord},
 };
 
+pub(crate) use self::nodes::absent_nodes;
 pub use self::view::{Conflict, ConflictReason, View, Visible};
 pub(super) use self::{
     endpoints::{Resolved, resolve_subset},

@@ -66,6 +66,14 @@ pub(in crate::membership) fn nodes<'k>(
     })
 }
 
+/// The nodes that have not left, and that a cluster lacks.
+pub(crate) fn absent_nodes(known: &Known, cluster: &Cluster) -> Vec<Node> {
+    let absent = known.record_sets().filter(|(name, set)| {
+        !cluster.nodes.contains_key(*name) && set.node().is_some_and(|node| node.mode != Mode::Leaving)
+    });
+    nodes(known, &absent.collect::<Vec<_>>()).map(|node| node.to_node()).collect()
+}
+
 /// See `Cluster::dead_nodes`.
 pub(in crate::membership) fn dead_nodes(
     known: &Known,
