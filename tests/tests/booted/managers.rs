@@ -1,6 +1,6 @@
 //! The network managers, each with DHCP and SLAAC on the guest's NIC.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
@@ -96,7 +96,7 @@ impl BootedLab {
     }
 
     /// The addresses, bridges and states of our devices.
-    fn devices(&self) -> Result<Vec<String>> {
+    fn devices(&self) -> Result<BTreeSet<String>> {
         let links: Vec<Value> = serde_json::from_str(&self.guest.sh("ip -j address")?)?;
         let ours =
             links.iter().filter(|link| link["ifname"].as_str().is_some_and(|name| name.starts_with("ov")));
@@ -218,5 +218,8 @@ pub(crate) fn network_manager_conflict(site: &mut BootedLab) -> Result<()> {
 pub(crate) fn dhcpcd(site: &mut BootedLab) -> Result<()> {
     site.use_manager(Daemon::Dhcpcd)?;
     site.resolve_conflict("sleep 2")?;
+    site.repairs()?;
+    let routes = site.guest.sh("ip route show 169.254.0.0/16")?;
+    ensure!(!routes.contains("dev ov"), "a route of ours hides the metadata service: {routes}");
     lifecycle(site)
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 /// Three audits and a margin.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One pass of a simulated dhcpcd: gives each veth but the uplink a link-local address and its route, unless
+/// One pass of a simulated dhcpcd: brings up each device of ours with a link-local address and its route, unless
 /// `denyinterfaces` in `config` matches it.
 fn dhcpcd(host: &Host, config: &Path) {
     const SCRIPT: &str = r#"
@@ -20,10 +20,11 @@ fn dhcpcd(host: &Host, config: &Path) {
         for pattern in $(sed -n '/^interface /q; s/^denyinterfaces //p' "$0"); do
             case $1 in $pattern) exit;; esac
         done
+        ip link set $1 up
         ip address replace 169.254.7.$2/16 dev $1 noprefixroute
         ip route replace 169.254.0.0/16 dev $1 src 169.254.7.$2 metric 10$2 || true"#;
     for (name, link) in links(&host.netns) {
-        if name.starts_with("ov") && !name.starts_with("overlay-") {
+        if name.starts_with("ov") {
             let mut command = host.netns.command("sh");
             run(command.args(["-c", SCRIPT]).arg(config).args([name, link["ifindex"].to_string()]))
                 .expect("run");
@@ -48,10 +49,15 @@ fn a_conflict_with_dhcpcd_is_named_with_a_remedy_that_works() {
 
     host.pause_agent(true).expect("paused");
     dhcpcd(host, &config);
-    assert_eq!(link_local_routes(host), 4, "control: three ports and the host's interface");
+    assert_eq!(
+        link_local_routes(host),
+        7,
+        "control: three ports, the host's interface, the anchor and the headroom devices"
+    );
     host.pause_agent(false).expect("resumed");
     wait_for("the routes are removed", TIMEOUT, || link_local_routes(host) == 0);
     assert_eq!(problems(), Value::Array(Vec::new()), "after one repair");
+    assert!(!host.netns.ip("link show up type vxlan").expect("listed").contains("overlay-room-vx"));
 
     wait_for("the conflict is reported", TIMEOUT, || {
         if link_local_routes(host) == 0 {

@@ -4,7 +4,13 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use ipnet::IpNet;
 use overlay_host::{
-    netlink::{headroom::BRIDGE, links::Link, socket::RtnlError, veth::Pair, wireguard},
+    netlink::{
+        headroom::{BRIDGE, VXLAN_DEVICE},
+        links::Link,
+        socket::RtnlError,
+        veth::Pair,
+        wireguard,
+    },
     tap,
 };
 use overlay_model::{
@@ -65,8 +71,10 @@ impl Endpoints {
         // Our other devices may have addresses, but the route of a link-local one would hide a metadata service.
         let is_other_device = |ifindex| {
             links.get(&ifindex).is_some_and(|link| {
-                let is_named =
-                    [BRIDGE, tap::NAME].iter().chain(&wireguard::DEVICES).any(|name| link.name == *name);
+                let is_named = [BRIDGE, VXLAN_DEVICE, tap::NAME]
+                    .iter()
+                    .chain(&wireguard::DEVICES)
+                    .any(|name| link.name == *name);
                 is_named || link.peer_among(&links).is_some_and(|port| ours(port.ifindex))
             })
         };
@@ -170,17 +178,18 @@ fn is_autoconfigured(ip: IpNet, state: &State) -> bool {
         && !networks.any(|network| network.subnets.contains(&ip.trunc()))
 }
 
-/// Returns the bridge that gives veths headroom, if it is needed and can be created. The bridge must stay down.
+/// Returns the bridge that gives veths headroom, if it is needed and can be created. It and its vxlan device must stay down.
 async fn headroom_bridge(
     links: &BTreeMap<Ifindex, Link>,
     needed: bool,
     host: &dyn HostNetwork,
     findings: &mut Findings,
 ) -> Option<Ifindex> {
-    if let Some(bridge) = links.values().find(|link| link.name == BRIDGE && link.up)
-        && host.set_bridge_down(bridge.ifindex).await.is_ok()
+    for link in links.values().filter(|link| link.up && [BRIDGE, VXLAN_DEVICE].contains(&link.name.as_str()))
     {
-        findings.repaired_device("veth", Conflict::new(BRIDGE, "up"));
+        if host.set_bridge_down(link.ifindex).await.is_ok() {
+            findings.repaired_device("veth", Conflict::new(&link.name, "up"));
+        }
     }
     if !needed {
         return None;

@@ -82,7 +82,7 @@ impl Host {
         self.rtnl.request(RouteNetlinkMessage::NewLink(message), Verb::Plain).await.map(|_| ())
     }
 
-    /// Sets the bridge down.
+    /// Sets the bridge or its vxlan device down.
     pub async fn set_bridge_down(&self, bridge: Ifindex) -> Result<(), RtnlError> {
         let mut message = LinkMessage::default();
         message.header.index = bridge.0;
