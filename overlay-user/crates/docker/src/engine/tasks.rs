@@ -70,15 +70,18 @@ impl Dockerd {
         if self.manager().is_none() {
             return Ok(None);
         }
+        // A new task gets its service's ports, so those must not be older than the task.
+        let tasks = if updates.has_services() { Some(self.list("tasks", TASKS).await?) } else { None };
         let services: Vec<Service> = self.list("services", "/services").await?;
         let mut all = Services::default();
         for service in &services {
             all.add(service);
         }
-        if all.served.is_empty() && !updates.has_services() {
-            return Ok(Some(all));
-        }
-        let tasks: Vec<Task> = self.list("tasks", TASKS).await?;
+        let tasks: Vec<Task> = match tasks {
+            Some(tasks) => tasks,
+            None if all.served.is_empty() => return Ok(Some(all)),
+            None => self.list("tasks", TASKS).await?,
+        };
         let running = tasks.iter().filter(|task| task.is_running());
         let with_tasks: BTreeSet<String> = running.map(|task| task.service_id.clone()).collect();
         let tasks: Vec<Task> = tasks.into_iter().filter(|task| task.desired_state == "running").collect();
