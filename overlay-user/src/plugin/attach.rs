@@ -7,14 +7,13 @@ use overlay_api::{
     client::{ATTACH_TIMEOUT, ClientError, segment},
     types::{Attachment, EndpointAdd, EndpointInfo, LabelledEndpoint, PortPublish, PortsPublish},
 };
-use overlay_common::hash::fnv1a;
 use overlay_host::{
     netlink::{
         Host,
         container::{Container, Interface},
         container_end::Limits,
         links::Link,
-        shaping::Limit,
+        shaping::{Limit, ifb_name},
         socket::RtnlError,
         veth::disable_autoconf,
     },
@@ -81,11 +80,6 @@ pub(super) fn host_port(protocol: &str, address: &str, port: u16, target: u16) -
 /// Connects to a container's namespace.
 pub(super) fn enter(path: &str) -> Result<Container> {
     Ok(Container::connect(&netns::open(Path::new(path))?)?)
-}
-
-/// The name of the ifb device in the container that shapes an attachment's ingress traffic.
-pub(super) fn ifb_name(attachment: &Attachment) -> String {
-    format!("ifb{:08x}", fnv1a(attachment.to_string().bytes()) as u32)
 }
 
 impl Request {

@@ -18,7 +18,7 @@ use std::{
 };
 
 use overlay_api::types::Attachment;
-use overlay_host::netlink::container::Container;
+use overlay_host::netlink::{container::Container, shaping::ifb_name};
 use overlay_util::words::list;
 use serde_json::{Map, Value, json};
 
@@ -27,12 +27,7 @@ use self::{
     config::Config,
     version::Version,
 };
-use super::{
-    CNI_NAME, Result,
-    agent::Agent,
-    attach::{enter, ifb_name},
-    block_on, finish, read_input,
-};
+use super::{CNI_NAME, Result, agent::Agent, attach::enter, block_on, finish, read_input};
 
 const HELP: &str = r#"Attaches containers to a network of the overlay agent. A container runtime runs it.
 

@@ -134,10 +134,28 @@ fn bandwidth_limits_hold_in_both_directions() {
 
 #[test]
 fn a_container_that_escapes_its_bandwidth_limit_is_reported() {
-    let nodes = Nodes::new("cniescape", 1);
+    escape_limits("cniescape", |_| ());
+}
+
+#[test]
+fn the_bandwidth_limits_of_an_earlier_release_are_watched_too() {
+    escape_limits("cniadopt", |nodes| {
+        let host = &mut nodes.fleet.lab.hosts[0];
+        host.stop_agent().expect("stopped");
+        // Those releases recorded no limits in the alias.
+        for device in devices(&host.netns) {
+            host.netns.run(&["ip", "link", "set", "dev", &device, "alias", ""]).expect("cleared");
+        }
+        host.start_agent().expect("started");
+    });
+}
+
+fn escape_limits(name: &str, after_attaching: impl FnOnce(&mut Nodes)) {
+    let mut nodes = Nodes::new(name, 1);
     let [(pod, call), (peer, other)] = ["a", "b"].map(|name| nodes.pod(0, name));
     let limits = json!({ "bandwidth": { "ingressRate": 200_000, "egressRate": 200_000 } });
     let (own, others) = (ip(&call.with("runtimeConfig", limits).add(), 0), ip(&other.add(), 0));
+    after_attaching(&mut nodes);
     let sockets = [&pod, &peer].map(|netns| netns.bind_udp("0.0.0.0:9").expect("bound"));
     for socket in &sockets {
         socket.set_nonblocking(true).expect("set");

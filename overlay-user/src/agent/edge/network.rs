@@ -14,11 +14,13 @@ use overlay_host::{
     netlink::{
         Host, UnderlayError, UnderlaySelect,
         anchor::{Anchor, AnchorError},
-        container_end::ContainerEnd,
+        container::Container,
+        container_end::{ContainerEnd, Limits},
         device_index,
         foreign_routes::{ForeignRoute, foreign_routes},
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink, peer_netns},
+        shaping::ifb_name,
         socket::RtnlError,
         veth::{self, Created, VethError, VethSpec},
         wireguard::{DeviceConfig, WireguardError},
@@ -104,6 +106,8 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     ) -> Result<Vec<(Ifindex, String)>, VethError>;
     async fn with_qdisc(&self, kinds: &[&str]) -> Result<Vec<Ifindex>, RtnlError>;
     async fn container_ends(&self, ports: &[Ifindex]) -> BTreeMap<Ifindex, ContainerEnd>;
+    /// Records the bandwidth limits that an earlier release has set.
+    async fn adopt_limits(&self, binding: &Binding, port: Ifindex) -> anyhow::Result<()>;
     async fn foreign_links(&self, port: Ifindex, links: &Links) -> Option<BTreeSet<String>>;
     fn peer_netns(&self, port: Ifindex) -> Option<i32>;
 
@@ -266,6 +270,17 @@ impl HostNetwork for Host {
 
     async fn container_ends(&self, ports: &[Ifindex]) -> BTreeMap<Ifindex, ContainerEnd> {
         self.container_ends(ports).await
+    }
+
+    async fn adopt_limits(&self, binding: &Binding, port: Ifindex) -> anyhow::Result<()> {
+        if let Some(ifb) = binding.attachment.as_ref().map(ifb_name)
+            && self.has_unrecorded_limits(port, &ifb).await
+        {
+            let container = Container::connect(&reopen_via_helper(&binding.netns).await?)?;
+            let (egress, ingress) = (container.limit(&binding.ifname).await?, container.limit(&ifb).await?);
+            self.record_limits(port, &Limits::new(egress, ingress, ifb)).await?;
+        }
+        Ok(())
     }
 
     async fn foreign_links(&self, port: Ifindex, links: &Links) -> Option<BTreeSet<String>> {

@@ -30,6 +30,14 @@ impl Endpoints {
         host: &dyn HostNetwork,
         health: &mut Health,
     ) {
+        for (id, port) in state.bindings() {
+            if self.container_ends.as_ref().is_none_or(|before| !before.ends.contains_key(&port))
+                && let Some(binding) = self.bindings.get(id)
+                && let Err(error) = host.adopt_limits(binding, port).await
+            {
+                tracing::warn!(endpoint = %id, %error, "cannot read the bandwidth limits, so a bypass will go unnoticed");
+            }
+        }
         let ports: Vec<_> = state.bindings().map(|(_, port)| port).collect();
         let now = Sample { started_at: Instant::now(), ends: host.container_ends(&ports).await };
         let escaped = self.container_ends.as_ref().and_then(|before| now.escaped_limit(before, state));

@@ -6,13 +6,16 @@ use overlay_api::{
     client::segment,
     types::{AttachmentInfo, EndpointState, LabelledEndpoint},
 };
-use overlay_host::netlink::container::{Container, Interface};
+use overlay_host::netlink::{
+    container::{Container, Interface},
+    shaping::ifb_name,
+};
 
 use super::result::Success;
 use crate::plugin::{
     Code, Error, Result,
     agent::{Agent, is_unavailable},
-    attach::{Request, ifb_name},
+    attach::Request,
 };
 
 pub(super) async fn check(

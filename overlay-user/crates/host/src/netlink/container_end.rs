@@ -66,6 +66,7 @@ struct Device {
     link: Link,
     peer_netns: Option<i32>,
     limits: Option<Limits>,
+    has_tbf: bool,
     sent_bytes: u64,
     received_bytes: u64,
 }
@@ -77,6 +78,19 @@ impl Host {
         let mut link = LinkMessage::default();
         (link.header.index, link.attributes) = (port.0, vec![LinkAttribute::IfAlias(alias)]);
         self.rtnl.request(RouteNetlinkMessage::SetLink(link), Verb::Plain).await.map(drop)
+    }
+
+    /// Whether the container behind a port has limits without a record, as earlier releases set them.
+    pub async fn has_unrecorded_limits(&self, port: Ifindex, ifb: &str) -> bool {
+        let Some(Device {
+            link: Link { peer: Some(peer), .. }, peer_netns: Some(netns), limits: None, ..
+        }) = self.device(port, Vec::new()).await
+        else {
+            return false;
+        };
+        let inside = LinkAttribute::IfNetnsId(netns);
+        self.device(peer, vec![inside.clone()]).await.is_some_and(|end| end.has_tbf)
+            || self.device(Ifindex(0), vec![inside, LinkAttribute::IfName(ifb.to_owned())]).await.is_some()
     }
 
     /// The interface behind each of these ports, unless it is in this namespace or has just been deleted.
@@ -115,6 +129,7 @@ impl Host {
                 (sent_bytes, received_bytes) = (stats.tx_bytes, stats.rx_bytes);
             }
         }
-        Some(Device { link: link_of(link), peer_netns, limits, sent_bytes, received_bytes })
+        let has_tbf = link.attributes.contains(&LinkAttribute::Qdisc("tbf".to_owned()));
+        Some(Device { link: link_of(link), peer_netns, limits, has_tbf, sent_bytes, received_bytes })
     }
 }

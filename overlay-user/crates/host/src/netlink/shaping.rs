@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use netlink_packet_core::DefaultNla;
+use netlink_packet_core::{DefaultNla, Nla as _, NlasIterator};
 use netlink_packet_route::{
     RouteNetlinkMessage,
     link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage},
@@ -15,6 +15,7 @@ use netlink_packet_route::{
         TcU32Key, TcU32Selector, TcU32SelectorFlags,
     },
 };
+use overlay_common::hash::fnv1a;
 use overlay_model::tables::Ifindex;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ const TCA_TBF_PARMS: u16 = 1;
 const TCA_TBF_RATE64: u16 = 4;
 const TCA_TBF_BURST: u16 = 6;
 const TC_LINKLAYER_ETHERNET: u8 = 1;
+/// The unit of `tc_tbf_qopt::buffer` is 64 ns (`PSCHED_SHIFT`).
+const TICKS_PER_SECOND: u128 = 1_000_000_000 >> 6;
 
 /// The handle that every ingress qdisc has.
 const INGRESS: TcHandle = TcHandle { major: 0xffff, minor: 0 };
@@ -58,17 +61,30 @@ impl Limit {
     }
 }
 
+/// The name of the ifb device in the container that shapes an attachment's ingress traffic.
+pub fn ifb_name(attachment: &impl ToString) -> String {
+    format!("ifb{:08x}", fnv1a(attachment.to_string().bytes()) as u32)
+}
+
 impl Host {
     /// The devices that have a qdisc of one of these kinds.
     pub async fn with_qdisc(&self, kinds: &[&str]) -> Result<Vec<Ifindex>, RtnlError> {
+        Ok(self.qdiscs(kinds).await?.into_iter().map(|(device, _)| device).collect())
+    }
+
+    async fn qdiscs(&self, kinds: &[&str]) -> Result<Vec<(Ifindex, TcMessage)>, RtnlError> {
         let has_kind =
             |one: &TcAttribute| matches!(one, TcAttribute::Kind(kind) if kinds.contains(&kind.as_str()));
-        let device = |reply: &RouteNetlinkMessage| {
+        let qdisc = |reply| {
             let RouteNetlinkMessage::NewQueueDiscipline(qdisc) = reply else { return None };
-            qdisc.attributes.iter().any(has_kind).then_some(Ifindex(qdisc.header.index.cast_unsigned()))
+            qdisc
+                .attributes
+                .iter()
+                .any(has_kind)
+                .then_some((Ifindex(qdisc.header.index.cast_unsigned()), qdisc))
         };
         let all = RouteNetlinkMessage::GetQueueDiscipline(TcMessage::default());
-        Ok(self.rtnl.request(all, Verb::Dump).await?.iter().filter_map(device).collect())
+        Ok(self.rtnl.request(all, Verb::Dump).await?.into_iter().filter_map(qdisc).collect())
     }
 }
 
@@ -102,8 +118,14 @@ impl Container {
 
     /// Whether the device exists and has a tbf qdisc.
     pub async fn is_limited(&self, name: &str) -> Result<bool, RtnlError> {
-        let Some(link) = self.link(name).await? else { return Ok(false) };
-        Ok(self.0.with_qdisc(&["tbf"]).await?.contains(&link.ifindex))
+        Ok(self.limit(name).await?.is_some())
+    }
+
+    /// The limit of a device's tbf qdisc.
+    pub async fn limit(&self, name: &str) -> Result<Option<Limit>, RtnlError> {
+        let Some(link) = self.link(name).await? else { return Ok(None) };
+        let qdiscs = self.0.qdiscs(&["tbf"]).await?.into_iter().filter(|(device, _)| *device == link.ifindex);
+        Ok(qdiscs.flat_map(|(_, qdisc)| qdisc.attributes).find_map(|attribute| tbf_limit(&attribute)))
     }
 
     async fn create(&self, message: RouteNetlinkMessage) -> Result<(), RtnlError> {
@@ -133,6 +155,25 @@ fn tbf_options(Limit { rate, burst }: Limit, mtu: u32) -> Vec<TcOption> {
         option(TCA_TBF_RATE64, &rate.to_ne_bytes()),
         option(TCA_TBF_BURST, &saturated(burst)),
     ]
+}
+
+/// The inverse of `tbf_options`. The kernel reports the burst as the time that it takes at the rate.
+fn tbf_limit(attribute: &TcAttribute) -> Option<Limit> {
+    let TcAttribute::Options(options) = attribute else { return None };
+    let mut nested = vec![0; options.first()?.value_len()];
+    options.first()?.emit_value(&mut nested);
+    let option =
+        |kind| NlasIterator::new(&nested[..]).map_while(Result::ok).find(|option| option.kind() == kind);
+    let parameters = option(TCA_TBF_PARMS)?;
+    let number = |offset: usize| Some(u32::from_ne_bytes(*parameters.value().get(offset..)?.first_chunk()?));
+    let rate = match option(TCA_TBF_RATE64) {
+        Some(rate) => u64::from_ne_bytes(*rate.value().first_chunk()?),
+        None => number(8)?.into(),
+    };
+    Some(Limit {
+        rate,
+        burst: (u128::from(rate) * u128::from(number(28)?) / TICKS_PER_SECOND).try_into().ok()?,
+    })
 }
 
 /// `u32 match u32 0 0 action mirred egress redirect dev DEVICE`. More kernels have u32 than matchall.

@@ -245,6 +245,10 @@ impl HostNetwork for FakeHost {
         Ok(Vec::new())
     }
 
+    async fn adopt_limits(&self, _: &Binding, _: Ifindex) -> anyhow::Result<()> {
+        Ok(())
+    }
+
     async fn container_ends(&self, _: &[Ifindex]) -> BTreeMap<Ifindex, ContainerEnd> {
         BTreeMap::new()
     }
