@@ -29,9 +29,11 @@ const CASES: &[(&str, Option<(&str, &str)>)] = &[
     ("POST -o lo -j ACCEPT; POST -o ov-+ -j RETURN", None),
     ("POST ! -o lo -j ACCEPT", Some(("POST 1", "OURS"))),
     ("OUTPUT -j ACCEPT; OWN -j ACCEPT; POST -j MASQUERADE", None),
-    // As ip-masq-agent and kube-proxy write them.
+    // As ip-masq-agent, kube-proxy and flannel write them.
     ("POST -j OWN; OWN -d OURS -j RETURN; OWN -d VPN -j RETURN; OWN -j MASQUERADE", Some(("OWN 2", "OURS"))),
     ("POST -j OWN; OWN -m mark ! --mark 0x4000/0x4000 -j RETURN; OWN -j MASQUERADE", None),
+    ("POST -j OWN; OWN -s OURS -d PRIVATE -j RETURN; OWN -s PRIVATE -j MASQUERADE", None),
+    ("POST -j OWN; OWN -s OURS -d PRIVATE -j RETURN; OWN -s OURS -j MASQUERADE", Some(("OWN 1", "OURS"))),
     ("POST -j OWN; OWN -d VPN -j RETURN; OWN -s OTHER -j MASQUERADE", None),
     ("POST -s ONE -d VPN -j NETMAP --to ONE; POST -s ONE -d VPN -j ACCEPT", None),
     ("POST -s ONE -j NETMAP --to ONE; POST -j ACCEPT", Some(("POST 2", "OURS"))),

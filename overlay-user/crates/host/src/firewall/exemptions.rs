@@ -59,7 +59,15 @@ struct Rule {
     target: Target,
 }
 
-#[derive(Clone, Copy)]
+impl Rule {
+    /// Whether a `RETURN` keeps external destinations from a later rule, as those of ip-masq-agent do. kube-proxy returns by a
+    /// mark, and flannel for the traffic between the pods that it masquerades.
+    fn is_exception_to(&self, masquerade: &Self) -> bool {
+        self.destination.is_some() && (self.source.is_none() || self.destination != masquerade.source)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Prefix {
     net: IpNet,
     is_negated: bool,
@@ -136,9 +144,9 @@ impl Walk<'_> {
             return None;
         }
         let rules = (self.read)(name);
-        let masquerade = rules
-            .iter()
-            .rposition(|rule| rule.target == Target::Masquerade && traffic.matched_by(rule).is_some());
+        let is_masquerade =
+            |rule: &Rule| rule.target == Target::Masquerade && traffic.matched_by(rule).is_some();
+        let masquerade = rules.iter().rposition(is_masquerade);
         rules.iter().enumerate().find_map(|(index, rule)| {
             let matched = traffic.matched_by(rule)?;
             let exempts = match &rule.target {
@@ -148,8 +156,10 @@ impl Walk<'_> {
                     return None;
                 }
                 Target::Accept => true,
-                // ip-masq-agent returns for its destinations, and masquerades the rest. kube-proxy returns by a mark.
-                Target::Return => depth == 0 || rule.destination.is_some() && Some(index) < masquerade,
+                Target::Return => {
+                    depth == 0
+                        || masquerade.is_some_and(|last| index < last && rule.is_exception_to(&rules[last]))
+                }
                 Target::Masquerade | Target::Other => false,
             };
             let is_masqueraded = !self.subnet.contains(&matched.destination)
