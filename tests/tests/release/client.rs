@@ -6,7 +6,7 @@ use std::{
     path::Path,
     sync::mpsc::{RecvTimeoutError, channel},
     thread,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Result, ensure};
@@ -61,7 +61,9 @@ pub(crate) fn during(
             for to in to {
                 tally.requests += 1;
                 let result = connect(*to).and_then(|stream| request(&stream));
-                tally.failed.extend(result.err().map(|error| format!("{to}: {error}")));
+                tally.failed.extend(result.err().map(|error| {
+                    format!("{to} at {}: {error}", humantime::format_rfc3339_millis(SystemTime::now()))
+                }));
             }
         }
         idle.retain(|stream| request(stream).is_ok());

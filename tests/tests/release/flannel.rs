@@ -57,7 +57,7 @@ impl Cluster {
         let client = self.lab.ready("local", NODES)?.remove((node + 1) % NODES);
         let node_ports: Vec<_> = self.lab.nodes.iter().map(|node| (node.ips[0], NODE_PORT).into()).collect();
         let mut count = |seen: crate::client::Tally| {
-            seen.failed.iter().for_each(|error| println!("failed: {error}"));
+            seen.failed.iter().for_each(|error| println!("failed in a step for n{}: {error}", node + 1));
             *tally = [tally[0] + seen.failed.len(), tally[1] + seen.requests];
         };
         let work = || {
