@@ -49,7 +49,7 @@ const NETNS_FULL: [&str; 8] = [
 /// The docker modules that need IPVS or WireGuard, which many hosts' kernels lack.
 const DOCKER: [&str; 4] = ["encrypted::", "ipvs::", "publish::mesh::", "publish::stacks::the_proxy"];
 /// The encryption modules that run on the newest kernel. The others run on 6.12 at the same time.
-const ENCRYPTION_ON_NEWEST: [&str; 1] = ["joined::"];
+const ENCRYPTION_ON_NEWEST: [&str; 2] = ["churn::", "joined::"];
 /// Kernel modules that the encryption tests need: WireGuard, NAT and SCTP.
 const ENCRYPTION_MODULES: [&str; 6] = ["wireguard", "nft_chain_nat", "nft_ct", "nft_masq", "nft_nat", "sctp"];
 /// The hosts tests that run in a VM, and their kernel modules.

@@ -1,19 +1,20 @@
 //! Marked traffic during churn of hosts, containers, networks and keys.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::atomic::{AtomicBool, Ordering},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use overlay_lab::{Container, Lab, Netns, run};
+use overlay_lab::{Container, Lab, Netns, figure, run};
 use overlay_tests::{
     support::{container, links},
     tap::{Found, Tap},
 };
 
 use crate::{
-    joined::{ROTATION, wait_together},
+    joined::{ROTATION, hosts, wait_together},
     marked::{CLASSES, NOT_FLOODED, flood},
 };
 
@@ -21,15 +22,24 @@ use crate::{
 const BRIEF: &str = "brief";
 
 /// No plaintext of the encrypted network appears on the underlay during churn.
-pub(crate) fn no_plaintext_on_the_underlay(lab: &mut Lab) {
+#[test]
+fn no_plaintext_on_the_underlay() {
+    let lab = &mut hosts("churn");
+    wait_together(lab);
     let found = capture_during(lab, ["a", "b"], |_| thread::sleep(Duration::from_secs(1)));
     let mut sent = CLASSES.iter().filter(|class| !NOT_FLOODED.contains(class));
     assert!(sent.all(|class| found[class] > 0), "control: {found:?}");
     let found = capture_during(lab, ["c", "d"], |lab| {
+        let start = Instant::now();
+        // Under emulation the steps take minutes, and a silent VM counts as hung.
+        let report = |step| figure("churn", step, format!("done after {:.0?}", start.elapsed()));
         reattach_a_container(lab);
         create_and_delete_a_network(lab);
+        report("containers and networks");
         delete_devices_and_kill_agents(lab);
+        report("devices and agents");
         a_host_joins_with_a_new_key(lab);
+        report("a new host");
     });
     assert!(found.values().all(|count| *count == 0), "{found:?}");
     wait_together(lab);
@@ -54,8 +64,10 @@ fn capture_during(lab: &mut Lab, names: [&str; 2], churn: impl FnOnce(&mut Lab))
                 thread::sleep(ROTATION);
             }
         });
-        churn(lab);
+        // The scope waits for its threads, also after a panic.
+        let result = catch_unwind(AssertUnwindSafe(|| churn(lab)));
         stopped.store(true, Ordering::Relaxed);
+        result.unwrap_or_else(|panic| resume_unwind(panic));
     });
     lab.containers.extend(ends);
     tap.stop().expect("found")
@@ -69,7 +81,7 @@ fn reattach_a_container(lab: &Lab) {
 }
 
 fn create_and_delete_a_network(lab: &Lab) {
-    let netns = Netns::new("ovt-joined-brief").expect("a namespace");
+    let netns = Netns::new("ovt-churn-brief").expect("a namespace");
     let command = |words: &[&str]| {
         let mut command = lab.hosts[1].overlay();
         command.args(words);

@@ -11,7 +11,6 @@ use overlay_tests::{
 use serde_json::Value;
 
 use crate::{
-    churn,
     lab::{PLAIN, SECRET},
     marked::{CLASSES, VIP, echo},
 };
@@ -23,8 +22,8 @@ pub(crate) const ROTATION: Duration = Duration::from_secs(2);
 
 /// Three hosts, with `a` and `b` in the unencrypted network and `c`, `d` and `e` in the encrypted one. `b` and `d` each
 /// back a service.
-fn hosts() -> Lab {
-    let mut lab = LabBuilder::bare("joined", 3).gossip().network(PLAIN, 42, &SUBNETS).build();
+pub(crate) fn hosts(name: &str) -> Lab {
+    let mut lab = LabBuilder::bare(name, 3).gossip().network(PLAIN, 42, &SUBNETS).build();
     lab.start_agents().expect("agents");
     lab.declare_network(SECRET, 43, &SUBNETS);
     let subnets = ["--subnet", SUBNETS[0], "--subnet", SUBNETS[1]];
@@ -68,7 +67,7 @@ pub(crate) fn wait_together(lab: &Lab) {
 
 #[test]
 fn joined_hosts_encrypt_and_rotate_their_keys() {
-    let mut lab = hosts();
+    let mut lab = hosts("joined");
     let tap = Tap::start(&lab.underlay.netns, CLASSES).expect("a tap");
     wait_together(&lab);
     echo(container(&lab, "c"), container(&lab, "d").ips[0], "mark-ping4");
@@ -82,7 +81,6 @@ fn joined_hosts_encrypt_and_rotate_their_keys() {
     a_blocked_port_is_explained(&lab);
     changed_ports_are_followed(&mut lab);
     assert!(tap.stop().expect("found").values().all(|count| *count == 0));
-    churn::no_plaintext_on_the_underlay(&mut lab);
 }
 
 /// The number of ICMP echo requests that a container has sent, and of replies it has received.

@@ -68,6 +68,7 @@ const WITH_OLDER_RELEASE: [(Tier, &str, Release); 7] = [
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
     // Each starts its own agents under emulation.
+    (Tier::Encryption, "churn::"),
     (Tier::Encryption, "nat::"),
     (Tier::Encryption, "sites::"),
     (Tier::Encryption, "wire::"),

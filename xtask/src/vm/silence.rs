@@ -9,8 +9,8 @@ use std::{
 
 /// Interval between checks of a silent VM.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum run time without output.
-const TIMEOUT: Duration = Duration::from_mins(10);
+/// Maximum run time without output. On a slow host, one step of an emulated test takes up to half of it.
+const TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Tracks how long a process has run without output.
 pub(super) struct Silence {
