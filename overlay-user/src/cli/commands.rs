@@ -18,7 +18,7 @@ use overlay_api::{
 };
 use overlay_model::{paths::Paths, problem::ProblemCode};
 use serde::de::DeserializeOwned;
-use std::{future::Future, path::Path, process::ExitCode};
+use std::{future::Future, path::Path, process::ExitCode, time::Duration};
 
 /// Runs `work` to completion on this thread.
 pub(super) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -226,8 +226,12 @@ async fn drops(client: &Client, args: &Drops) -> anyhow::Result<String> {
 }
 
 async fn dump(client: &Client, args: &Dump) -> anyhow::Result<String> {
+    /// The agent reads all maps from the kernel, which takes seconds in a large cluster.
+    const DUMP_TIMEOUT: Duration = Duration::from_mins(1);
+
     let name = args.table.to_possible_value().context("the table has no name")?;
-    let rows: serde_json::Value = client.get(&format!("/v1/dump/{}", name.get_name())).await?;
+    let rows: serde_json::Value =
+        client.get_within(&format!("/v1/dump/{}", name.get_name()), DUMP_TIMEOUT).await?;
     let rendered = match args.table {
         Table::Fdb => dump_table(&rows, output::fdb),
         Table::Neigh => dump_table(&rows, output::neigh),
