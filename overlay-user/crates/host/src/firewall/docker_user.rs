@@ -10,6 +10,7 @@ use overlay_model::{
 
 use super::{
     Legacy, OWN_DEVICES, OtherFirewall,
+    batch::ChainId,
     forward_rules::run_program,
     listing::{self, chain_of, reachable, target, value},
     other_firewalls, user_nat,
@@ -63,7 +64,7 @@ fn program(family: Legacy) -> Option<&'static str> {
     } else if family.has_filter() {
         family.program().ok()
     } else {
-        user_nat::nft_chain(family.is_v4, "POSTROUTING").get().ok()?;
+        ChainId::nat(family.is_v4, "POSTROUTING").get().ok()?;
         Some(family.nft_name())
     }
 }

@@ -16,6 +16,10 @@ use super::{Legacy, OWN_DEVICES, Rules};
 const POSTROUTING: &str = "POSTROUTING";
 /// The most nested jumps that are followed, as in nftables.
 const MAX_DEPTH: usize = 16;
+/// The most jumps that are followed, because the number of paths can grow exponentially.
+const MAX_JUMPS: usize = 1000;
+/// In these chains, kube-proxy and flannel limit their own masquerading by `RETURN`.
+const NOT_EXEMPTIONS: [&str; 2] = ["KUBE-POSTROUTING", "FLANNEL-POSTRTG"];
 
 /// The first such rule that no `NETMAP` rule replaces.
 pub fn ignored_exemption(rules: &Rules) -> Option<Problem> {
@@ -36,9 +40,12 @@ type Read<'a> = &'a dyn Fn(&str) -> Vec<Rule>;
 
 fn find(program: &str, ours: &[IpNet], read: Read<'_>) -> Option<Problem> {
     let (chain, number, source) = ours.iter().find_map(|&subnet| {
-        let all =
-            Traffic { source: subnet, destination: IpNet::new(subnet.addr(), 0).ok()?.trunc(), output: None };
-        Walk { read, subnet, kept: Vec::new(), visited: BTreeSet::new() }.chain(POSTROUTING, &all, 0)
+        let all = Traffic {
+            source: subnet,
+            destination: IpNet::new(subnet.addr(), 0).ok()?.trunc(),
+            conditions: BTreeSet::new(),
+        };
+        Walk { read, subnet, kept: Vec::new(), jumps: 0 }.chain(POSTROUTING, &all, 0)
     })?;
     let message = format!(
         "the rule `{program} -t nat -S {chain} {number}` does not exempt {source} from overlay's masquerading"
@@ -49,25 +56,23 @@ fn find(program: &str, ours: &[IpNet], read: Read<'_>) -> Option<Problem> {
     Some(Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
 }
 
-/// A rule, without its other matches.
 #[derive(Clone, Default)]
 struct Rule {
-    source: Option<Prefix>,
-    destination: Option<Prefix>,
-    /// The output device or the start of its name, unless the match is negated.
-    output: Option<String>,
+    conditions: BTreeSet<Condition>,
     target: Target,
 }
 
-impl Rule {
-    /// Whether a `RETURN` keeps external destinations from a later rule, as those of ip-masq-agent do. kube-proxy returns by a
-    /// mark, and flannel for the traffic between the pods that it masquerades.
-    fn is_exception_to(&self, masquerade: &Self) -> bool {
-        self.destination.is_some() && (self.source.is_none() || self.destination != masquerade.source)
-    }
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Condition {
+    Source(Prefix),
+    Destination(Prefix),
+    /// The output device or the start of its name.
+    Output(String),
+    /// Any other match, as the kernel encodes it.
+    Other(Vec<u8>),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Prefix {
     net: IpNet,
     is_negated: bool,
@@ -95,36 +100,43 @@ impl Target {
 }
 
 /// A part of the containers' egress.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone)]
 struct Traffic {
     source: IpNet,
     destination: IpNet,
-    output: Option<String>,
+    /// What narrows it beyond those prefixes.
+    conditions: BTreeSet<Condition>,
 }
 
 impl Traffic {
     /// The part that a rule may match.
     fn matched_by(&self, rule: &Rule) -> Option<Self> {
-        let narrow = |all: IpNet, prefix| match prefix {
-            Some(Prefix { net, is_negated }) if net.contains(&all) => (!is_negated).then_some(all),
-            None | Some(Prefix { is_negated: true, .. }) => Some(all),
-            Some(Prefix { net, .. }) => all.contains(&net).then_some(net),
+        rule.conditions.iter().try_fold(self.clone(), Self::narrowed)
+    }
+
+    fn narrowed(mut self, condition: &Condition) -> Option<Self> {
+        let (all, Prefix { net, is_negated }) = match condition {
+            Condition::Source(prefix) => (&mut self.source, *prefix),
+            Condition::Destination(prefix) => (&mut self.destination, *prefix),
+            Condition::Output(device) if device == "lo" || device.starts_with(OWN_DEVICES) => return None,
+            Condition::Output(_) | Condition::Other(_) => {
+                self.conditions.insert(condition.clone());
+                return Some(self);
+            }
         };
-        let output = rule.output.clone().or_else(|| self.output.clone());
-        if output.as_ref().is_some_and(|device| device == "lo" || device.starts_with(OWN_DEVICES)) {
-            return None;
+        match (net.contains(&*all), all.contains(&net), is_negated) {
+            (true, _, true) | (false, false, false) => return None,
+            (true, _, false) | (false, false, true) => {}
+            (false, true, false) => *all = net,
+            (false, true, true) => _ = self.conditions.insert(condition.clone()),
         }
-        Some(Self {
-            source: narrow(self.source, rule.source)?,
-            destination: narrow(self.destination, rule.destination)?,
-            output,
-        })
+        Some(self)
     }
 
     fn contains(&self, other: &Self) -> bool {
         self.source.contains(&other.source)
             && self.destination.contains(&other.destination)
-            && (self.output.is_none() || self.output == other.output)
+            && self.conditions.is_subset(&other.conditions)
     }
 }
 
@@ -134,19 +146,20 @@ struct Walk<'a> {
     subnet: IpNet,
     /// What the `NETMAP` rules so far have matched.
     kept: Vec<Traffic>,
-    visited: BTreeSet<(String, Traffic)>,
+    jumps: usize,
 }
 
 impl Walk<'_> {
     /// The chain, the number and the sources of the first exemption.
     fn chain(&mut self, name: &str, traffic: &Traffic, depth: usize) -> Option<(String, usize, IpNet)> {
-        if depth > MAX_DEPTH || !self.visited.insert((name.to_owned(), traffic.clone())) {
+        self.jumps += 1;
+        if depth > MAX_DEPTH || self.jumps > MAX_JUMPS {
             return None;
         }
         let rules = (self.read)(name);
         let is_masquerade =
             |rule: &Rule| rule.target == Target::Masquerade && traffic.matched_by(rule).is_some();
-        let masquerade = rules.iter().rposition(is_masquerade);
+        let masquerade = rules.iter().rposition(is_masquerade).filter(|_| !NOT_EXEMPTIONS.contains(&name));
         rules.iter().enumerate().find_map(|(index, rule)| {
             let matched = traffic.matched_by(rule)?;
             let exempts = match &rule.target {
@@ -156,10 +169,7 @@ impl Walk<'_> {
                     return None;
                 }
                 Target::Accept => true,
-                Target::Return => {
-                    depth == 0
-                        || masquerade.is_some_and(|last| index < last && rule.is_exception_to(&rules[last]))
-                }
+                Target::Return => depth == 0 || masquerade.is_some_and(|last| index < last),
                 Target::Masquerade | Target::Other => false,
             };
             let is_masqueraded = !self.subnet.contains(&matched.destination)

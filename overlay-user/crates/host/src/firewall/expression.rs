@@ -77,6 +77,11 @@ impl Verdict {
     }
 }
 
+/// Whether an expression has no effect on a packet.
+pub(super) fn is_annotation(name: &str, data: &Attributes) -> bool {
+    name == "counter" || name == "match" && data.text(XT_NAME) == "comment"
+}
+
 pub(super) fn value(data: &Attributes, kind: u16) -> Vec<u8> {
     data.nested(kind).and_then(|nested| Some(nested.get(VALUE)?.to_vec())).unwrap_or_default()
 }

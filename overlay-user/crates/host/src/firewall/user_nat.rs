@@ -3,16 +3,12 @@
 use std::net::UdpSocket;
 
 use ipnet::IpNet;
-use netlink_packet_netfilter::NetfilterProtoFamily;
 use overlay_model::{
     cluster::NodePort,
     problem::{Problem, ProblemCode},
 };
 
-use super::{
-    batch::ChainId,
-    listing::{self, admits, chain_of, reachable, target, value},
-};
+use super::listing::{self, admits, chain_of, reachable, target, value};
 
 /// The chain of Docker's routing mesh.
 const INGRESS: &str = "DOCKER-INGRESS";
@@ -72,12 +68,6 @@ fn bypassed(rule: &str, at: NodePort) -> Option<Problem> {
 fn is_for_host(rule: &str) -> bool {
     let is_own = |prefix: &str| prefix.parse().is_ok_and(|to: IpNet| UdpSocket::bind((to.addr(), 0)).is_ok());
     !rule.contains(" ! --dst-type LOCAL") && !rule.contains(" ! -d ") && value(rule, "-d").is_none_or(is_own)
-}
-
-/// A chain of iptables-nft in the table `nat`.
-pub(super) const fn nft_chain(is_v4: bool, name: &str) -> ChainId<'_> {
-    let family = if is_v4 { NetfilterProtoFamily::IPv4 } else { NetfilterProtoFamily::IPv6 };
-    ChainId { family, table: "nat", name }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, iter, os::fd::AsRawFd as _};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
-use super::{POSTROUTING, Prefix, Rule, Target};
+use super::{Condition, POSTROUTING, Prefix, Rule, Target};
 use crate::firewall::{Legacy, attributes::text, expression};
 
 const TABLE: &str = "nat";
@@ -17,29 +17,47 @@ const INFO_SIZE: usize = 80;
 /// The offsets of `size` and `entrytable` in `ipt_get_entries`.
 const ENTRIES_SIZE: usize = 32;
 const ENTRIES: usize = 40;
-/// The offsets of `name` and `data` in `xt_entry_target`, and the verdicts.
-const TARGET_NAME: usize = 2;
-const TARGET_DATA: usize = 32;
+/// The offsets of `name` and `data` in `xt_entry_match` and `xt_entry_target`, and the verdicts.
+const EXTENSION_NAME: usize = 2;
+const EXTENSION_DATA: usize = 32;
 const ACCEPT: i32 = -2;
 const RETURN: i32 = -5;
 /// The bits of `invflags`.
 const NOT_OUTPUT: u8 = 0x02;
 const NOT_SOURCE: u8 = 0x08;
 const NOT_DESTINATION: u8 = 0x10;
+const NOT_PROTOCOL: u8 = 0x40;
 
 /// The offsets in `ipt_entry` or `ip6t_entry`. Both start with the source, the destination, and their masks.
 #[derive(Clone, Copy)]
 struct Layout {
     address_len: usize,
     outiface: usize,
+    proto: usize,
     invflags: usize,
     target_offset: usize,
     next_offset: usize,
+    elems: usize,
 }
 
-const V4: Layout = Layout { address_len: 4, outiface: 32, invflags: 83, target_offset: 88, next_offset: 90 };
-const V6: Layout =
-    Layout { address_len: 16, outiface: 80, invflags: 132, target_offset: 140, next_offset: 142 };
+const V4: Layout = Layout {
+    address_len: 4,
+    outiface: 32,
+    proto: 80,
+    invflags: 83,
+    target_offset: 88,
+    next_offset: 90,
+    elems: 112,
+};
+const V6: Layout = Layout {
+    address_len: 16,
+    outiface: 80,
+    proto: 128,
+    invflags: 132,
+    target_offset: 140,
+    next_offset: 142,
+    elems: 168,
+};
 
 /// `POSTROUTING` and the user-defined chains, which follow it. `None` if the table is missing, or is replaced meanwhile.
 pub(super) fn chains(family: Legacy) -> Option<BTreeMap<String, Vec<Rule>>> {
@@ -88,6 +106,7 @@ fn at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
 struct Entry<'t> {
     layout: Layout,
     header: &'t [u8],
+    matches: &'t [u8],
     /// Empty for a verdict.
     target: &'t str,
     data: &'t [u8],
@@ -100,11 +119,12 @@ impl<'t> Entry<'t> {
         let number = |offset| at(bytes, offset).map(u16::from_ne_bytes).map(usize::from);
         let length = number(layout.next_offset)?;
         let (target, data) =
-            bytes.get(number(layout.target_offset)?..length)?.split_at_checked(TARGET_DATA)?;
+            bytes.get(number(layout.target_offset)?..length)?.split_at_checked(EXTENSION_DATA)?;
         Some(Self {
             layout,
             header: &bytes[..layout.target_offset],
-            target: text(&target[TARGET_NAME..]),
+            matches: bytes.get(layout.elems..number(layout.target_offset)?)?,
+            target: text(&target[EXTENSION_NAME..]),
             data,
             next: offset + length,
         })
@@ -114,9 +134,19 @@ impl<'t> Entry<'t> {
         self.target == "ERROR"
     }
 
+    /// The match extensions, except comments. Each starts with its length.
+    fn extensions(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = self.matches;
+        let all = iter::from_fn(move || {
+            let length = usize::from(u16::from_ne_bytes(at(rest, 0)?));
+            rest.split_off(..length)?.get(EXTENSION_NAME..)
+        });
+        all.filter(|extension| text(extension) != "comment")
+    }
+
     /// `chains` has the name of each chain by the offset of its first rule.
     fn rule(&self, chains: &BTreeMap<usize, &str>) -> Rule {
-        let Layout { address_len, outiface, invflags, .. } = self.layout;
+        let Layout { address_len, outiface, proto, invflags, .. } = self.layout;
         let is_negated = |bit: u8| self.header[invflags] & bit != 0;
         let address = |index: usize| &self.header[index * address_len..][..address_len];
         let prefix = |index, bit| {
@@ -125,10 +155,23 @@ impl<'t> Entry<'t> {
             (prefix_len > 0).then_some(Prefix { net, is_negated: is_negated(bit) })
         };
         let output = text(&self.header[outiface..]).trim_end_matches('+');
+        let protocol = &self.header[proto..][..2];
+        let in_header = [
+            prefix(0, NOT_SOURCE).map(Condition::Source),
+            prefix(1, NOT_DESTINATION).map(Condition::Destination),
+            (!output.is_empty()).then(|| {
+                if is_negated(NOT_OUTPUT) {
+                    Condition::Other(output.into())
+                } else {
+                    Condition::Output(output.into())
+                }
+            }),
+            (protocol != [0; 2])
+                .then(|| Condition::Other([protocol, &[is_negated(NOT_PROTOCOL).into()]].concat())),
+        ];
+        let extensions = self.extensions().map(|extension| Condition::Other(extension.to_vec()));
         Rule {
-            source: prefix(0, NOT_SOURCE),
-            destination: prefix(1, NOT_DESTINATION),
-            output: (!output.is_empty() && !is_negated(NOT_OUTPUT)).then(|| output.to_owned()),
+            conditions: in_header.into_iter().flatten().chain(extensions).collect(),
             target: match at(self.data, 0).map(i32::from_ne_bytes).filter(|_| self.target.is_empty()) {
                 Some(ACCEPT) => Target::Accept,
                 Some(RETURN) => Target::Return,

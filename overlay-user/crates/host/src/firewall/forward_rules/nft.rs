@@ -2,7 +2,6 @@
 
 use std::io;
 
-use netlink_packet_core::NlasIterator;
 use netlink_packet_netfilter::{
     NetfilterProtoFamily,
     nftables::{NfTablesMessage, RuleAttribute, RuleMessage},
@@ -13,20 +12,14 @@ use crate::firewall::{
     FirewallError,
     attributes::Attributes,
     batch::{self, ChainId, EXPRESSIONS, USERDATA},
-    canonical, none_if_missing,
+    canonical,
+    expression::{Verdict, XT_NAME, is_annotation},
+    none_if_missing,
     rule::Rule,
 };
 
 /// The attribute with a rule's handle.
 const HANDLE: u16 = 3;
-/// Attributes of an expression (`enum nft_expr_attributes`). The data of a match or target also begins with a name.
-const NAME: u16 = 1;
-const DATA: u16 = 2;
-/// The verdict in the data of `immediate`, its attributes, and the code `NF_DROP`.
-const VERDICT: u16 = 2;
-const CODE: u16 = 1;
-const CHAIN: u16 = 2;
-const DROP: &[u8] = &[0; 4];
 
 pub(super) fn sync(kind: ForwardRules, devices: &[&str]) -> Result<(), FirewallError> {
     for family in [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6] {
@@ -83,34 +76,16 @@ fn has_comment(rule: &Attributes, comment: &str) -> bool {
 }
 
 fn kind_of(rule: &Attributes) -> Kind {
-    let expressions = NlasIterator::new(rule.get(EXPRESSIONS).unwrap_or_default()).flatten();
-    let expressions = expressions.filter_map(|each| Attributes::read(each.value()).ok());
-    let expressions: Vec<_> = expressions.filter(|expression| !is_annotation(expression)).collect();
-    let is_dockers =
-        |verdict: Attributes| verdict.get(CHAIN).is_some_and(|name| name.starts_with(DOCKER.as_bytes()));
-    match &expressions[..] {
-        [.., last] if verdict(last).is_some_and(is_dockers) => Kind::Dockers,
-        [only] if drops(only) => Kind::CatchAll,
-        _ => Kind::Other,
-    }
-}
-
-fn is_annotation(expression: &Attributes) -> bool {
-    expression.get(NAME) == Some(b"counter\0") || is_extension(expression, b"comment\0")
-}
-
-fn drops(expression: &Attributes) -> bool {
-    expression.get(NAME) == Some(b"reject\0")
-        || is_extension(expression, b"REJECT\0")
-        || verdict(expression).is_some_and(|verdict| verdict.get(CODE) == Some(DROP))
-}
-
-/// Whether an expression is the match or target of iptables with this name.
-fn is_extension(expression: &Attributes, name: &[u8]) -> bool {
-    expression.nested(DATA).is_some_and(|data| data.get(NAME) == Some(name))
-}
-
-fn verdict(expression: &Attributes) -> Option<Attributes> {
-    (expression.get(NAME)? == b"immediate\0")
-        .then(|| expression.nested(DATA)?.nested(DATA)?.nested(VERDICT))?
+    let mut expressions = batch::expressions(rule);
+    expressions.retain(|(name, data)| !is_annotation(name, data));
+    let Some(((name, data), matches)) = expressions.split_last() else { return Kind::Other };
+    let drops = match (name.as_str(), Verdict::of(data)) {
+        ("immediate", Some(Verdict::Jump(chain) | Verdict::Goto(chain))) if chain.starts_with(DOCKER) => {
+            return Kind::Dockers;
+        }
+        ("immediate", Some(Verdict::Drop)) | ("reject", _) => true,
+        ("target", _) => data.text(XT_NAME) == "REJECT",
+        _ => false,
+    };
+    if drops && matches.is_empty() { Kind::CatchAll } else { Kind::Other }
 }

@@ -7,7 +7,7 @@ use super::super::{
     attributes::Attributes,
     batch::{self, ChainId, USERDATA},
     drops,
-    expression::{XT_INFO, XT_NAME},
+    expression::{KEY, XT_INFO, XT_NAME},
 };
 
 /// `NFTA_RULE_HANDLE`.
@@ -15,8 +15,7 @@ const HANDLE: u16 = 3;
 /// `NFTA_NAT_TYPE` and `NFT_NAT_SNAT`.
 const NAT_TYPE: u16 = 1;
 const SNAT: u32 = 0;
-/// `NFTA_META_KEY` and `NFT_META_MARK`.
-const META_KEY: u16 = 2;
+/// `NFT_META_MARK`.
 const META_MARK: u32 = 3;
 /// The source registers, which an expression has if it writes.
 const META_SOURCE: u16 = 3;
@@ -92,7 +91,7 @@ impl Effect {
             "masq" => Self::Snat,
             "nat" | "redir" => Self::Dnat,
             "notrack" => Self::Untracks,
-            "meta" if sets(META_SOURCE) && data.number(META_KEY) == Some(META_MARK) => Self::Marks,
+            "meta" if sets(META_SOURCE) && data.number(KEY) == Some(META_MARK) => Self::Marks,
             "payload" if sets(PAYLOAD_SOURCE) => Self::Rewrites,
             "exthdr" if sets(EXTHDR_SOURCE) => Self::Rewrites,
             "tproxy" => Self::Proxies,
