@@ -179,14 +179,15 @@ impl Request {
 
     async fn limit(&self, container: &Container, link: &Link) -> Result<(), RtnlError> {
         let limits = Limits::new(self.egress, self.ingress, ifb_name(&self.attachment));
+        // The record comes first, because the agent writes one for any qdisc that lacks it.
+        if let (Some(port), Some(_)) = (link.peer, limits.egress.or(limits.ingress)) {
+            Host::open()?.record_limits(port, &limits).await?;
+        }
         if let Some(limit) = limits.egress {
             container.limit_egress(link, limit).await?;
         }
         if let Some(limit) = limits.ingress {
             container.limit_ingress(link, &limits.ifb, limit).await?;
-        }
-        if let (Some(port), Some(_)) = (link.peer, limits.egress.or(limits.ingress)) {
-            Host::open()?.record_limits(port, &limits).await?;
         }
         Ok(())
     }

@@ -89,8 +89,10 @@ impl Host {
             return false;
         };
         let inside = LinkAttribute::IfNetnsId(netns);
-        self.device(peer, vec![inside.clone()]).await.is_some_and(|end| end.has_tbf)
-            || self.device(Ifindex(0), vec![inside, LinkAttribute::IfName(ifb.to_owned())]).await.is_some()
+        let is_limited = self.device(peer, vec![inside.clone()]).await.is_some_and(|end| end.has_tbf)
+            || self.device(Ifindex(0), vec![inside, LinkAttribute::IfName(ifb.to_owned())]).await.is_some();
+        // The plugin may have written the record and the limits meanwhile.
+        is_limited && self.device(port, Vec::new()).await.is_some_and(|port| port.limits.is_none())
     }
 
     /// The interface behind each of these ports, unless it is in this namespace or has just been deleted.
