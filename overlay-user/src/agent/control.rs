@@ -368,6 +368,11 @@ impl Control for Handle {
 
     async fn dump(&self, table: Table) -> ApiResult<Vec<Row>> {
         let agent = &mut *self.agent.lock().await;
-        Ok(report::dump(&agent.state, &agent.reconciler.datapath.read()?, table))
+        let datapath = &mut agent.reconciler.datapath;
+        let small = match table {
+            Table::Vteps | Table::Ports | Table::Flood => datapath.read_small()?,
+            Table::Fdb | Table::Neigh => None,
+        };
+        Ok(report::dump(&agent.state, &small.map_or_else(|| datapath.read(), Ok)?, table))
     }
 }

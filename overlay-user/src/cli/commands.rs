@@ -226,7 +226,7 @@ async fn drops(client: &Client, args: &Drops) -> anyhow::Result<String> {
 }
 
 async fn dump(client: &Client, args: &Dump) -> anyhow::Result<String> {
-    /// The agent reads all maps from the kernel, which takes seconds in a large cluster.
+    /// The agent reads the maps from the kernel, which takes seconds in a large cluster.
     const DUMP_TIMEOUT: Duration = Duration::from_mins(1);
 
     let name = args.table.to_possible_value().context("the table has no name")?;
