@@ -12,13 +12,15 @@ use serde_json::Value;
 
 use crate::{
     lab::{PLAIN, SECRET},
-    marked::{CLASSES, VIP, echo},
+    marked::{VIP, echo},
 };
 
 /// Timeout for a change to reach all hosts.
 pub(crate) const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between key rotations.
 pub(crate) const ROTATION: Duration = Duration::from_secs(2);
+/// The marker in the unencrypted network, which the tap must find.
+const CONTROL: &str = "mark-plain";
 
 /// Three hosts, with `a` and `b` in the unencrypted network and `c`, `d` and `e` in the encrypted one. `b` and `d` each
 /// back a service.
@@ -68,9 +70,12 @@ pub(crate) fn wait_together(lab: &Lab) {
 #[test]
 fn joined_hosts_encrypt_and_rotate_their_keys() {
     let mut lab = hosts("joined");
-    let tap = Tap::start(&lab.underlay.netns, CLASSES).expect("a tap");
+    let tap = Tap::start(&lab.underlay.netns, &["mark-ping4", CONTROL]).expect("a tap");
     wait_together(&lab);
     echo(container(&lab, "c"), container(&lab, "d").ips[0], "mark-ping4");
+    let plain = container(&lab, "b").ips[0];
+    wait_for("a reaches b", CONVERGE_TIMEOUT, || container(&lab, "a").netns.ping(plain));
+    echo(container(&lab, "a"), plain, CONTROL);
     wait_for("a session with each other host", CONVERGE_TIMEOUT, || {
         keys(&lab, 0).iter().filter(|key| key["key"].is_string() && key["agreed"].is_u64()).count() == 2
     });
@@ -80,7 +85,8 @@ fn joined_hosts_encrypt_and_rotate_their_keys() {
     a_revoked_host_is_cut_off(&lab);
     a_blocked_port_is_explained(&lab);
     changed_ports_are_followed(&mut lab);
-    assert!(tap.stop().expect("found").values().all(|count| *count == 0));
+    let found = tap.stop().expect("found");
+    assert!(found["mark-ping4"] == 0 && found[CONTROL] > 0, "{found:?}");
 }
 
 /// The number of ICMP echo requests that a container has sent, and of replies it has received.
