@@ -8,7 +8,7 @@ spec:
   template:
     metadata: {labels: {app: web}}
     spec:
-      terminationGracePeriodSeconds: 5
+      terminationGracePeriodSeconds: 12
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: web}}}
       containers:
@@ -19,7 +19,8 @@ spec:
             - {name: http, containerPort: 80}
             - {name: echo, containerPort: 80, protocol: UDP}
           readinessProbe: {httpGet: {port: http}, periodSeconds: 1, timeoutSeconds: 5}
-          lifecycle: {preStop: {sleep: {seconds: 3}}}
+          # The EndpointSlice controller backs off for 1, 2 and 4 s when its cache is stale.
+          lifecycle: {preStop: {sleep: {seconds: 10}}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
