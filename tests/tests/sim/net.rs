@@ -143,6 +143,11 @@ impl Replica {
         self.states.iter().map(|state| state.digest).collect()
     }
 
+    /// The generation and the version of each node's state.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = (u64, u32)> {
+        self.states.iter().map(|state| (state.digest.start, state.digest.max_version))
+    }
+
     /// The deltas that the sender of a digest lacks, limited to `budget` entries.
     pub(crate) fn deltas_for(&self, digest: &[NodeDigest], mut budget: usize) -> Vec<Delta> {
         let mut deltas = Vec::with_capacity(self.states.len());

@@ -24,6 +24,8 @@ use super::{
 const ACTIVE_TIME: u64 = 25_000;
 /// Time allowed for convergence before the final check.
 const CONVERGE_TIME: u64 = 10_000;
+/// Further time for entries that are still in transit. Messages are small, so a restarted node of a large cluster may need it.
+const TRANSIT_TIME: u64 = 5_000;
 /// Percentage of steps during a partition in which the sides perform conflicting operations.
 const COLLIDE_PERCENT: u64 = 15;
 /// Number of static addresses that are requested.
@@ -129,7 +131,7 @@ pub(crate) fn run(seed: u64, rules: Rules) -> Result<Stats, Violation> {
     world.heal();
     world.link = LinkQuality { loss: link.loss.min(10), ..link };
     let end = world.now + CONVERGE_TIME;
-    while world.now < end {
+    while world.now < end || !world.is_replicated() && world.now < end + TRANSIT_TIME {
         world.step()?;
     }
     stats.endpoints = world

@@ -26,6 +26,12 @@ impl World {
         }
     }
 
+    /// Whether all agents have received the same entries.
+    pub(crate) fn is_replicated(&self) -> bool {
+        let mut pairs = self.agents().zip(self.agents().skip(1));
+        pairs.all(|((_, one), (_, next))| one.replica.versions().eq(next.replica.versions()))
+    }
+
     fn send(&mut self, from: Id, to: Id, message: Message) {
         let copies = if percent(&mut self.random, self.link.duplicated) { 2 } else { 1 };
         for _ in 0..copies {
