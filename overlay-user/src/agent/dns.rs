@@ -49,8 +49,8 @@ pub(super) struct Dns {
     written: Option<(Revision, u64)>,
     /// Whether the device or the zone may exist.
     may_exist: bool,
-    /// Since when no server has been attached.
-    absent_since: Option<Instant>,
+    /// The first and the last check that found no server attached.
+    absent: Option<(Instant, Instant)>,
     child: Option<Child>,
     pub(super) redirects: Redirects,
     pub(super) device_failure: Option<Problem>,
@@ -70,7 +70,7 @@ impl Dns {
             program: Program::own().ok(),
             written: None,
             may_exist: true,
-            absent_since: None,
+            absent: None,
             child: None,
             device_failure: None,
             redirects: Redirects::default(),
@@ -98,18 +98,27 @@ impl Dns {
             Some(true) => {
                 self.may_exist = true;
                 let is_attached = host.ensure_tap().map_err(|error| failed(error.to_string()))?;
-                self.absent_since =
-                    if is_attached { None } else { self.absent_since.or(Some(Instant::now())) };
+                self.record_check(is_attached, Instant::now());
                 host.set_up_tap().await.map_err(|error| failed(error.to_string()))
             }
             Some(false) if self.may_exist => {
                 files::remove(&self.run_dir.join(ZONE_FILE)).map_err(|error| failed(error.to_string()))?;
                 host.remove_tap().await.map_err(|error| failed(error.to_string()))?;
-                (self.may_exist, self.written, self.absent_since) = (false, None, None);
+                (self.may_exist, self.written, self.absent) = (false, None, None);
                 Ok(None)
             }
             Some(false) | None => Ok(None),
         }
+    }
+
+    fn record_check(&mut self, is_attached: bool, now: Instant) {
+        let first = self.absent.map_or(now, |(first, _)| first);
+        self.absent = (!is_attached).then_some((first, now));
+    }
+
+    /// The time since the last check does not count, because a server may have started while the agent was busy.
+    fn absent_for(&self) -> Option<Duration> {
+        self.absent.map(|(first, last)| last - first)
     }
 
     /// Writes the zone if it has changed, and starts the server if none runs.
@@ -122,9 +131,13 @@ impl Dns {
             Problem::new(ProblemCode::Dns, format!("cannot {what} the DNS server: {error}"))
                 .with_fix(format!("make room in {}", self.run_dir.display()))
         };
+        if self.written.is_none() {
+            // No server can have started without a zone.
+            self.absent = self.absent.map(|_| (Instant::now(), Instant::now()));
+        }
         self.written = Some(written.map_err(|error| failed("update", error))?);
         let is_running = self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)));
-        let Some(absent) = self.absent_since.map(|since| since.elapsed()) else { return Ok(()) };
+        let Some(absent) = self.absent_for() else { return Ok(()) };
         let problem = (absent >= START_TIMEOUT).then(|| self.absence());
         if !is_running && absent >= unit_timeout(&self.run_dir) {
             self.child = Some(self.spawn().map_err(|error| failed("start", error))?);
@@ -195,6 +208,21 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn a_server_is_absent_only_between_checks_that_found_none() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let path = || dir.path().to_owned();
+        let paths = Paths { config: path(), run_dir: path(), state_dir: path(), pin_dir: path() };
+        let (mut dns, start) = (Dns::new(&paths, DnsSection::default()), Instant::now());
+        for (second, is_attached, absent) in
+            [(0, false, Some(0)), (9, false, Some(9)), (40, true, None), (41, false, Some(0))]
+        {
+            dns.record_check(is_attached, start + Duration::from_secs(second));
+            assert_eq!(dns.absent_for(), absent.map(Duration::from_secs));
+        }
+        Ok(())
+    }
 
     #[test]
     fn a_masked_unit_counts_as_missing() -> io::Result<()> {
