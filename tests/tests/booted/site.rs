@@ -38,7 +38,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_mins(5);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 const DRIVER: &str = "-d overlay-ebpf --ipam-driver overlay-ebpf";
-const RUN: &str = "docker run -d --init --restart always";
+/// dockerd waits for the longest stop timeout. If it exits before a container has, it cannot restart that one.
+const RUN: &str = "docker run -d --init --restart always --stop-timeout 80";
 const SERVER: &str = "server /bin/httpd -f -h /www";
 
 /// The fields are dropped in this order, so the namespaces go last.
