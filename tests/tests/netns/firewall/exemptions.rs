@@ -59,6 +59,11 @@ const CASES: &[(&str, Reported)] = &[
     ("POST -j OWN; OWN -d VPN -j RETURN; OWN -s OTHER -j MASQUERADE", None),
     ("POST -s ONE -d VPN -j NETMAP --to ONE; POST -s ONE -d VPN -j ACCEPT", None),
     ("POST -s ONE -j NETMAP --to ONE; POST -j ACCEPT", Some(("POST 2", "OURS"))),
+    ("POST -s OURS -d OTHER -j NETMAP --to OURS; POST -d VPN -j ACCEPT", Some(("POST 2", "OURS"))),
+    (
+        "POST -s OURS -o wg0 -j NETMAP --to OURS; POST -o wg0 -j ACCEPT; POST -o wg1 -j ACCEPT",
+        Some(("POST 3", "OURS")),
+    ),
     ("POST -j ACCEPT; POST -s OURS -j NETMAP --to OURS", Some(("POST 1", "OURS"))),
 ];
 
