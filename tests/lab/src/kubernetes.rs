@@ -147,6 +147,15 @@ impl Cluster {
         }
     }
 
+    /// Gives each node what flannel has on a node without pods. Its VXLAN device is called `vx`.
+    pub fn add_flannel(&self) -> Result<()> {
+        let nodes = self.lab.hosts.len();
+        (0..nodes).try_for_each(|node| {
+            self.node(node).sysctl("net/ipv6/conf/default/accept_dad", "0")?;
+            bridge::add_tunnel(self.node(node), node, nodes, |node| addresses::in_pod_cidr(node, 0))
+        })
+    }
+
     /// Appends to each node's overlay.toml, which ends in the table `[cluster.kubernetes]`.
     pub fn configure(&self, lines: &str) -> Result<()> {
         let append = |host: &Host| writeln!(fs::File::options().append(true).open(host.config())?, "{lines}");

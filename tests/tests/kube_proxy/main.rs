@@ -5,6 +5,7 @@ mod differential;
 mod direct;
 mod fixed_source_port;
 mod many_ports;
+mod migration;
 mod nat;
 mod node;
 mod path_mtu;

@@ -17,7 +17,7 @@ use overlay_model::{
 };
 use tokio::time::sleep;
 
-use super::{Kubernetes, view::View};
+use super::{Kubernetes, node::NodeFacts, view::View};
 
 /// The bridge of flannel's pods.
 const FLANNEL_BRIDGE: &str = "cni0";
@@ -77,7 +77,15 @@ impl View {
     }
 
     fn is_announced(&self) -> bool {
-        self.objects.node(&self.name).is_some_and(super::node::NodeFacts::is_announced)
+        self.objects.node(&self.name).is_some_and(NodeFacts::is_announced)
+    }
+
+    /// Whether flannel carries the traffic with another node. Both decide alike, because each drops our packets from a node
+    /// that is not announced.
+    pub(super) fn reaches_through_flannel(&self, other: &NodeFacts) -> bool {
+        self.settings.migrate_from_flannel
+            && !self.protection().encrypts
+            && !(self.is_announced() && other.is_announced())
     }
 
     /// The problem, while a foreign device has a route in the pod CIDR.

@@ -305,7 +305,7 @@ impl View {
             Err(InvalidPodCidr::Missing) => return Ok(None),
             Err(error) => return Err(error.to_string()),
         };
-        if self.settings.migrate_from_flannel && !self.protection().encrypts && !facts.is_announced() {
+        if self.reaches_through_flannel(facts) {
             cidrs.unmigrated.extend(cidr.subnets());
             return Ok(None);
         }

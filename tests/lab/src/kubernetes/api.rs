@@ -100,6 +100,11 @@ impl ApiServer {
         self.store.fail(kind, code);
     }
 
+    /// Makes the clients' writes fail, or succeed again.
+    pub fn set_read_only(&self, is_read_only: bool) {
+        self.store.set_read_only(is_read_only);
+    }
+
     /// Disturbs all open watches.
     pub fn disturb(&self, fault: WatchFault) {
         self.store.disturb(fault);
@@ -126,7 +131,7 @@ fn handle(store: &Store, stream: &TcpStream) -> Result<()> {
     else {
         return respond(stream, Err(404));
     };
-    if let Err(code) = store.admit(kind) {
+    if let Err(code) = store.admit(&request.method, kind) {
         return respond(stream, Err(code));
     }
     let response = match (request.method.as_str(), &request.name) {

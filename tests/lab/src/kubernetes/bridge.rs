@@ -16,16 +16,29 @@ pub(super) fn set_up_node(netns: &Netns, node: usize, nodes: usize) -> Result<()
     for table in ["iptables", "ip6tables"] {
         netns.sysctl(&format!("net/bridge/bridge-nf-call-{table}"), "1")?;
     }
+    netns
+        .ip(&format!("link add cni0 up address 02:00:00:00:01:00 mtu {MTU} type bridge mcast_snooping 0"))?;
+    for family in Family::ALL {
+        netns.ip(&format!("address add {} dev cni0", addresses::in_pod_cidr(node, 1).subnet(family)))?;
+    }
+    // The host has the same address as with our agent.
+    add_tunnel(netns, node, nodes, |node| addresses::in_pod_cidr(node, 2))
+}
+
+/// Adds the VXLAN device `vx` with its routes, and masquerading. `address` gives each node's addresses on that device.
+pub(super) fn add_tunnel(
+    netns: &Netns,
+    node: usize,
+    nodes: usize,
+    address: fn(usize) -> Addresses,
+) -> Result<()> {
     let mac = |node: usize| format!("02:00:00:00:00:{:02x}", node + 1);
     let peers = || (0..nodes).filter(|peer| *peer != node);
     let vtep = addresses::node(node).v4;
-    let mut script = vec![
-        format!("ip link add cni0 up address 02:00:00:00:01:00 mtu {MTU} type bridge mcast_snooping 0"),
-        format!(
-            "ip link add vx up address {} type vxlan id 1 dev eth0 local {vtep} dstport 8472 nolearning",
-            mac(node)
-        ),
-    ];
+    let mut script = vec![format!(
+        "ip link add vx up address {} type vxlan id 1 dev eth0 local {vtep} dstport 8472 nolearning",
+        mac(node)
+    )];
     script.extend(
         peers().map(|peer| format!("bridge fdb add {} dev vx dst {}", mac(peer), addresses::node(peer).v4)),
     );
@@ -33,13 +46,11 @@ pub(super) fn set_up_node(netns: &Netns, node: usize, nodes: usize) -> Result<()
         Family::ALL.into_iter().zip(["iptables", "ip6tables"]).zip(CLUSTER_CIDRS)
     {
         script.extend([
-            format!("ip address add {} dev cni0", addresses::in_pod_cidr(node, 1).subnet(family)),
-            format!("ip address add {} dev vx", addresses::in_pod_cidr(node, 2).of(family)),
+            format!("ip address add {} dev vx", address(node).of(family)),
             format!("{iptables} -t nat -A POSTROUTING -s {pods} ! -d {pods} -j MASQUERADE"),
         ]);
         for peer in peers() {
-            let (subnet, via) =
-                (addresses::in_pod_cidr(peer, 0).subnet(family), addresses::in_pod_cidr(peer, 2).of(family));
+            let (subnet, via) = (addresses::in_pod_cidr(peer, 0).subnet(family), address(peer).of(family));
             script.push(format!("ip route add {subnet} via {via} dev vx onlink"));
             script.push(format!("ip neighbour add {via} lladdr {} dev vx", mac(peer)));
         }

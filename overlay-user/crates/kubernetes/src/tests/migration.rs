@@ -13,6 +13,9 @@ fn a_flannel_node_is_routed_by_the_host_only_in_a_migration() {
 
     view.settings.migrate_from_flannel = true;
     put::<NodeObject>(&mut view, annotated(3, "overlay/vtep", "10.88.0.3"));
+    assert_eq!(expect_cluster(&mut view).pod_cidrs[NETWORK].unmigrated.len(), 2, "n3 does not know n1 yet");
+
+    put::<NodeObject>(&mut view, annotated(1, "overlay/vtep", "10.88.0.1"));
     let cluster = expect_cluster(&mut view);
     assert_eq!(routed(&cluster), ["10.244.3.0/24"]);
     assert_eq!(cluster.pod_cidrs[NETWORK].unmigrated, ["10.244.2.0/24".parse().expect("a subnet")]);

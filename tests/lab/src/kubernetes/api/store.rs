@@ -23,6 +23,7 @@ struct State {
     /// The revision is the length of the log.
     log: Vec<Change>,
     is_closed: bool,
+    is_read_only: bool,
     /// The last fault of the watches, and the first revision after it.
     fault: Option<(WatchFault, usize)>,
     /// The HTTP status with which all requests for a kind fail.
@@ -86,6 +87,10 @@ impl Store {
         self.changed.notify_all();
     }
 
+    pub(super) fn set_read_only(&self, is_read_only: bool) {
+        self.lock().is_read_only = is_read_only;
+    }
+
     pub(super) fn disturb(&self, fault: WatchFault) {
         let mut state = self.lock();
         self.record(&mut state, json!({ "kind": "Fault" }), true);
@@ -97,10 +102,11 @@ impl Store {
     }
 
     /// Counts a request, and returns the status with which it fails.
-    pub(super) fn admit(&self, kind: &str) -> Result<(), u16> {
+    pub(super) fn admit(&self, method: &str, kind: &str) -> Result<(), u16> {
         let mut state = self.lock();
         *state.requests.entry(kind.to_owned()).or_default() += 1;
-        state.failures.get(kind).copied().map_or(Ok(()), Err)
+        let refusal = (state.is_read_only && method != "GET").then_some(503);
+        state.failures.get(kind).copied().or(refusal).map_or(Ok(()), Err)
     }
 
     pub(super) fn requests(&self, kind: &str) -> usize {
