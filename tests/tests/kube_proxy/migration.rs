@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use overlay_lab::{
-    Host,
     kubernetes::{
         Addresses, Backend, Cluster, Endpoint, Outcome, PodNetwork, Protocol, ProxyMode, Service, addresses,
         client, kube_proxy,
     },
     until, wait_for,
 };
+use overlay_tests::support::wait_healthy;
 
 const VIPS: Addresses = addresses::cluster_ip(1);
 const NODE_PORT: u16 = 30080;
@@ -36,10 +36,6 @@ fn ask(connection: &mut client::Connection) -> Result<()> {
     let outcome = connection.ask(client::SMALL)?;
     ensure!(matches!(outcome, Outcome::Answered { .. }), "{connection:?}");
     Ok(())
-}
-
-fn is_healthy(host: &Host) -> bool {
-    host.status().is_ok_and(|status| status["state"] == "healthy")
 }
 
 #[test]
@@ -82,7 +78,7 @@ fn a_node_uses_flannel_until_the_others_know_that_it_has_moved() -> Result<()> {
     }
 
     cluster.api.set_read_only(false);
-    wait_for("the second node has moved", TIMEOUT, || cluster.lab.hosts.iter().all(is_healthy));
+    wait_healthy(&cluster.lab, TIMEOUT);
     cluster.node(0).ip("link delete vx")?;
     until("overlay carries the traffic", TIMEOUT, || check(&cluster))?;
     open.iter_mut().try_for_each(ask)
