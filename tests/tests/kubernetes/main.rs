@@ -43,6 +43,7 @@ const STEPS: &[(&str, Step)] = &[
     ("manifests", Bare(packages::manifests)),
     ("chart", Bare(packages::chart)),
     ("admission", Alone(packages::admission)),
+    ("move_warning", Alone(packages::move_warning)),
     ("deb", Bare(packages::deb)),
     ("unfit_nodes", Bare(install::unfit_nodes)),
     ("no_pod_cidr", Bare(install::no_pod_cidr)),

@@ -62,3 +62,31 @@ pub(crate) fn admission() -> Result<()> {
     until("the policy is active", SLOW, || refused(&lab, &patch("other"), "only its own Node"))?;
     lab.sh(&patch("own")).map(drop)
 }
+
+/// In a migration, Helm and kubectl say which connections the move of a node resets.
+pub(crate) fn move_warning() -> Result<()> {
+    const WARNING: &str = "resets the connections";
+    let lab = Lab::up("warning", Options::nodes(1)?)?;
+    let check = |line: &str, should_warn| {
+        let output = lab.sh(&format!("{line} 2>&1"))?;
+        ensure!(output.contains(WARNING) == should_warn, "`{line}` printed: {output}");
+        Ok(())
+    };
+    let helm = "helm upgrade --install overlay deploy/helm/overlay -n kube-system";
+    let label = |arguments| format!("kubectl label node other --overwrite {arguments}");
+    let dry_run = label("overlay/network=overlay --dry-run=server");
+    lab.create("/api/v1/nodes", &serde_json::json!({ "metadata": { "name": "other" } }))?;
+
+    check(&format!("{helm} --set kubernetes.migrate_from_flannel=true"), true)?;
+    until("the policy is active", SLOW, || check(&dry_run, true))?;
+    for (arguments, is_move) in [
+        ("overlay/network=flannel", false),
+        ("overlay/network=overlay", true),
+        ("rack=1", false),
+        ("overlay/network=flannel", true),
+    ] {
+        check(&label(arguments), is_move)?;
+    }
+    check(&format!("{helm} --reset-values"), false)?;
+    until("the policy is gone", SLOW, || check(&dry_run, false))
+}

@@ -43,15 +43,24 @@ labels:
 {{ if ne (toString .Values.enabled) "false" }}true{{ end }}
 {{- end }}
 
+{{- define "overlay.migrating" -}}
+{{ if and (include "overlay.enabled" .) (.Values.kubernetes | default dict).migrate_from_flannel }}true{{ end }}
+{{- end }}
+
+{{/* The kernel deletes the conntrack entry of a masqueraded connection whose output device changes. */}}
+{{- define "overlay.moveWarning" -}}
+Moving a node between flannel and overlay resets the connections through its NodePorts, and from its host to Services; take it out of external load balancers first.
+{{- end }}
+
 {{/* The flags that say which other network plugins may be on a node. */}}
 {{- define "overlay.neighbours" -}}
-{{ if .Values.cni.allowOther }}, --allow-other{{ end }}{{ if (.Values.kubernetes | default dict).migrate_from_flannel }}, --migrate-from-flannel{{ end }}
+{{ if .Values.cni.allowOther }}, --allow-other{{ end }}{{ if include "overlay.migrating" . }}, --migrate-from-flannel{{ end }}
 {{- end }}
 
 {{/* Takes the context and a network plugin. In a migration, a label says which plugin each node uses. */}}
 {{- define "overlay.nodeSelector" -}}
 {{- $values := (first .).Values }}
-{{- $label := ($values.kubernetes | default dict).migrate_from_flannel | empty | ternary (dict) (dict "overlay/network" (last .)) }}
+{{- $label := include "overlay.migrating" (first .) | empty | ternary (dict) (dict "overlay/network" (last .)) }}
 {{- toYaml (merge (deepCopy $label) ($values.nodeSelector | default dict)) }}
 {{- end }}
 

@@ -1,4 +1,4 @@
-{{- if and (include "overlay.enabled" .) (.Values.kubernetes | default dict).migrate_from_flannel }}
+{{- if include "overlay.migrating" . }}
 # Uninstalls overlay from the nodes that are labelled overlay/network=flannel, and then becomes ready.
 apiVersion: apps/v1
 kind: DaemonSet
