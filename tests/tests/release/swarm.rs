@@ -260,11 +260,12 @@ fn drained_managers_run_their_own_step() -> Result<()> {
     let lab = DockerLab::up(&options("drained", 3)?)?;
     let (_registries, [first, second, _]) =
         (registries(&lab, true)?, [0, 1, 2].map(|host| &lab.engines[host]));
-    first.docker(&["node", "promote", &second.name])?;
     for manager in [first, second] {
         first.docker(&["node", "update", "--availability", "drain", &manager.name])?;
         log_in(manager)?;
     }
+    // The swarm keeps changing a promoted node for a while, which fails other updates of it.
+    first.docker(&["node", "promote", &second.name])?;
     until("h2 is a manager", CONVERGE_TIMEOUT, || second.docker(&["node", "ls"]))?;
     let (on_first, on_second) = (|action| with_login(first, action), |action| with_login(second, action));
     let elsewhere = ["h2", "FAILED", "run this command there too"];
