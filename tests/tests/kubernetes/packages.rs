@@ -63,9 +63,9 @@ pub(crate) fn admission() -> Result<()> {
     lab.sh(&patch("own")).map(drop)
 }
 
-/// In a migration, Helm and kubectl say which connections the move of a node resets.
+/// In a migration, Helm and kubectl say which connections the move of a node interrupts.
 pub(crate) fn move_warning() -> Result<()> {
-    const WARNING: &str = "resets the connections";
+    const WARNING: &str = "interrupts the connections";
     let lab = Lab::up("warning", Options::nodes(1)?)?;
     let check = |line: &str, should_warn| {
         let output = lab.sh(&format!("{line} 2>&1"))?;

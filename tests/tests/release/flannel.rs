@@ -55,7 +55,8 @@ impl Cluster {
     /// Runs commands for one node. Meanwhile a pod on the next node uses the Service, and an external client every NodePort.
     fn step(&self, node: usize, lines: &str, tally: &mut [usize; 2]) -> Result<()> {
         let client = self.lab.ready("local", NODES)?.remove((node + 1) % NODES);
-        let node_ports: Vec<_> = self.lab.nodes.iter().map(|node| (node.ips[0], NODE_PORT).into()).collect();
+        let node_ports: Vec<SocketAddr> =
+            self.lab.nodes.iter().map(|node| (node.ips[0], NODE_PORT).into()).collect();
         let mut count = |seen: crate::client::Tally| {
             seen.failed.iter().for_each(|error| println!("failed in a step for n{}: {error}", node + 1));
             *tally = [tally[0] + seen.failed.len(), tally[1] + seen.requests];
@@ -65,9 +66,16 @@ impl Cluster {
             self.lab.ready("local", NODES)?;
             self.lab.ready("web", 3).map(drop)
         };
-        let external = during(&self.lab.outside.netns.path(), &node_ports, 0, || {
+        let mut external = during(&self.lab.outside.netns.path(), &node_ports, 0, || {
             during(&client.netns, &self.service, 0, work).map(&mut count)
         })?;
+        // As kubectl warns, a move interrupts the connections through the node's NodePort. The client has one at a time.
+        let own_port = node_ports[node].to_string();
+        if lines.contains("overlay/network=")
+            && let Some(index) = external.failed.iter().position(|error| error.starts_with(&own_port))
+        {
+            figure("from flannel", "interrupted by the move of its node", external.failed.remove(index));
+        }
         count(external);
         self.check()
     }

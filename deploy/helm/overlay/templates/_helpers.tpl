@@ -47,9 +47,9 @@ labels:
 {{ if and (include "overlay.enabled" .) (.Values.kubernetes | default dict).migrate_from_flannel }}true{{ end }}
 {{- end }}
 
-{{/* The kernel deletes the conntrack entry of a masqueraded connection whose output device changes. */}}
+{{/* These connections have the host's address on the previous plugin's device as their source. */}}
 {{- define "overlay.moveWarning" -}}
-Moving a node between flannel and overlay resets the connections through its NodePorts, and from its host to Services; take it out of external load balancers first.
+Moving a node between flannel and overlay interrupts the connections through its NodePorts, and from its host to pods and Services; take it out of external load balancers first.
 {{- end }}
 
 {{/* The flags that say which other network plugins may be on a node. */}}
