@@ -158,6 +158,10 @@ impl Services {
     fn add_backends(&mut self, service: &Service, tasks: &[&Task], updates: &mut Updates) {
         let name = &service.spec.name;
         let mut running: Vec<&Task> = tasks.iter().copied().filter(|task| task.is_running()).collect();
+        // The PID is also missing if Docker could not inspect the container, so such tasks are the last resort.
+        if running.iter().any(|task| task.has_process()) {
+            running.retain(|task| task.has_process());
+        }
         let requested = self.requested.get_mut(name).filter(|requested| !requested.ids.is_empty());
         let is_published = requested.is_some();
         if let Some(requested) = requested {
@@ -202,6 +206,50 @@ impl Requested {
         if let Some(route) = model.default_route() {
             let is_in = |task: &Task| task.attachments().any(|it| it.network.id == route);
             running.retain(|task| !is_in(task) || task.default_route() == Some(route));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Lists a service whose running tasks have these numbers and PIDs. Returns its port's target and its backends.
+    fn list(updates: &mut Updates, target: u16, tasks: &[(u8, u32)]) -> (u16, Vec<String>) {
+        let endpoint = json!({
+            "VirtualIPs": [{ "NetworkID": "blue", "Addr": "10.0.0.100/24" }],
+            "Ports": [{ "PublishedPort": 8080, "TargetPort": target }],
+        });
+        let service = json!({ "ID": "1", "Spec": { "Name": "web" }, "Endpoint": endpoint });
+        let service = Service::deserialize(service).expect("a service");
+        let network = json!({ "ID": "blue", "DriverState": { "Options": { "publish": "" } } });
+        let task = |(number, pid): &(u8, u32)| {
+            let listed = json!({
+                "ID": number.to_string(),
+                "Status": { "State": "running", "ContainerStatus": { "PID": pid } },
+                "NetworksAttachments": [{ "Network": network, "Addresses": [format!("10.0.0.{number}/24")] }],
+            });
+            Task::deserialize(listed).expect("a task")
+        };
+        let (tasks, mut all): (Vec<_>, _) = (tasks.iter().map(task).collect(), Services::default());
+        updates.begin();
+        all.add(&service);
+        all.add_backends(&service, &tasks.iter().collect::<Vec<_>>(), updates);
+        (all.requested["web"].mesh[0].target_port, all.served["blue.web"].tasks.iter().cloned().collect())
+    }
+
+    #[test]
+    fn a_task_without_a_process_does_not_displace_others() {
+        for (tasks, target, backend) in [
+            (&[(1, 400), (2, 500)][..], 81, "10.0.0.2"),
+            (&[(1, 400), (2, 0)], 80, "10.0.0.1"),
+            (&[(2, 0)], 81, "10.0.0.2"),
+        ] {
+            let mut updates = Updates::default();
+            list(&mut updates, 80, &[(1, 400)]);
+            assert_eq!(list(&mut updates, 81, tasks), (target, vec![backend.to_owned()]), "{tasks:?}");
         }
     }
 }

@@ -67,6 +67,14 @@ pub(super) struct Task {
 struct Status {
     #[serde(default)]
     state: String,
+    #[serde(rename = "ContainerStatus", default)]
+    container: Option<Container>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Container {
+    #[serde(rename = "PID", default)]
+    pid: i64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -132,6 +140,11 @@ impl Task {
 
     pub(super) fn is_running(&self) -> bool {
         self.status.state == "running"
+    }
+
+    /// Docker briefly lists a task as running if its container exits with 0 before it is healthy.
+    pub(super) fn has_process(&self) -> bool {
+        self.status.container.as_ref().is_some_and(|container| container.pid != 0)
     }
 
     pub(super) fn attachments(&self) -> impl Iterator<Item = &Attachment> {
