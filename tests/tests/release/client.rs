@@ -35,12 +35,12 @@ fn connect(to: SocketAddr) -> io::Result<TcpStream> {
 
 fn request(mut stream: &TcpStream) -> io::Result<()> {
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n")?;
+    let mut lines = BufReader::new(stream).lines();
     // Three lines of header, an empty one, and the body.
-    BufReader::new(stream)
-        .lines()
-        .nth(4)
-        .unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
-        .map(drop)
+    for _ in 0..5 {
+        lines.next().ok_or(io::ErrorKind::UnexpectedEof)??;
+    }
+    Ok(())
 }
 
 /// Runs `work` while a client in a namespace opens a connection to each address every 50 ms, and keeps `open` to the first.
