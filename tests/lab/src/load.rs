@@ -17,16 +17,16 @@ use anyhow::{Context as _, Result};
 use rustix::process::nice;
 
 use self::stream::Stream;
-use crate::{Container, Lab, until};
+use crate::{Container, Lab, full, until};
 
 pub use self::{
     flow::{Flow, FlowReport},
     loss::Losses,
 };
 
-/// Datagrams per second, summed over both directions.
+/// Datagrams per second with `--full`, summed over both directions.
 const RATE: u32 = 20_000;
-/// Bits per second of the TCP stream: enough to overlap every fault, but too little to starve other work.
+/// Bits per second of the TCP stream with `--full`.
 const STREAM_RATE: u64 = 100_000_000;
 /// Timeout for a sender to reach a count.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,7 +78,7 @@ pub struct Report {
 impl Load {
     /// Starts the load between two containers: IPv4 forward and, if both have it, IPv6 in the reverse direction.
     pub fn start(lab: &Lab, from: &str, to: &str) -> Result<Self> {
-        Self::with_rate(lab, from, to, RATE)
+        Self::with_rate(lab, from, to, RATE / rate_divisor())
     }
 
     /// Like `start`, with `rate` datagrams per second, summed over both directions.
@@ -88,7 +88,8 @@ impl Load {
         let (source, target) = v4.or_else(|| pair(from, to, true)).context("no address in common")?;
         let losses = [Losses::open(&from.netns)?, Losses::open(&to.netns)?];
         let forward = Flow::start((&from.netns, source), (&to.netns, target), rate / 2)?;
-        let stream = Stream::start((&from.netns, source), (&to.netns, target), STREAM_RATE)?;
+        let stream_rate = STREAM_RATE / u64::from(rate_divisor());
+        let stream = Stream::start((&from.netns, source), (&to.netns, target), stream_rate)?;
         let (source, target) = v6.unwrap_or((target, source));
         let reverse = Flow::start((&to.netns, source), (&from.netns, target), rate / 2)?;
         let min_datagrams = u64::from(rate / 4).max(1);
@@ -150,6 +151,11 @@ impl Report {
             "not clean: {self:?}"
         );
     }
+}
+
+/// The full rates take half a CPU from the agents under test. At a quarter, each flow still sends in every millisecond.
+fn rate_divisor() -> u32 {
+    if full() { 1 } else { 4 }
 }
 
 /// Polls until a sender has reached its count.

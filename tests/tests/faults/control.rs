@@ -8,9 +8,9 @@ use overlay_tests::support::{BLUE, BLUE_VNI, Drops, container, mac, pair, v4};
 
 use crate::{figures::Row, pins::Pins};
 
-/// Datagrams in each direction, and TCP bytes, of the run without a fault: about 2 s.
+/// Datagrams in each direction, and TCP bytes, of the run without a fault.
 const BASELINE: (u64, u64) = (18_000, 10_000_000);
-/// Datagrams sent in each direction while the FDB entry is missing: about 50 ms.
+/// Datagrams sent in each direction while the FDB entry is missing.
 const GAP: u64 = 500;
 
 #[test]
