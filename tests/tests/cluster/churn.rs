@@ -88,19 +88,23 @@ fn round(fleet: &Fleet, containers: &[Netns], count: usize) {
     });
     fleet.wait_agreed(&all, before + count, TIMEOUT);
     assert_tables(fleet);
-    let ids: Vec<String> = (0..count).map(|number| id_of(fleet, number)).collect();
+    let ids = ids(fleet, count);
     let deleted = paced(count, |host, number| fleet.delete(host, &ids[number]));
     fleet.wait_agreed(&all, before, TIMEOUT);
     assert_tables(fleet);
     figure("churn", "added, deleted per second (target 100)", format!("{added:.0}, {deleted:.0}"));
 }
 
-fn id_of(fleet: &Fleet, number: usize) -> String {
-    let host = number % usize::from(HOSTS);
-    let ip = address(number).to_string();
-    let endpoints = fleet.endpoints(host).into_iter();
-    let mut found = endpoints.filter(|endpoint| endpoint.ips.iter().any(|own| bare(own) == ip));
-    found.next().expect("it is listed").id
+/// The IDs of the endpoints `0..count`, each as its host lists it.
+fn ids(fleet: &Fleet, count: usize) -> Vec<String> {
+    let listings: Vec<_> = fleet.all().map(|host| fleet.endpoints(host)).collect();
+    let id = |number: usize| {
+        let ip = address(number).to_string();
+        let mut endpoints = listings[number % usize::from(HOSTS)].iter();
+        let found = endpoints.find(|endpoint| endpoint.ips.iter().any(|own| bare(own) == ip));
+        found.expect("it is listed").id.clone()
+    };
+    (0..count).map(id).collect()
 }
 
 #[test]
