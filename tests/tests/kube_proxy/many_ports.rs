@@ -19,9 +19,10 @@ fn external_ips(number: u8) -> [IpAddr; 2] {
     [Ipv4Addr::new(198, 18, 0, number).into(), Ipv6Addr::new(0xfd18, 0, 0, 0, 0, 0, 0, number.into()).into()]
 }
 
-/// The number of rules in the longest chain of the first node.
+/// The number of rules in the longest chain of the first node's main table. The standby table may still have an earlier state.
 fn longest_chain(cluster: &Cluster) -> Result<usize> {
-    let ruleset: Value = serde_json::from_str(&cluster.node(0).run(&["nft", "--json", "list", "ruleset"])?)?;
+    let ruleset: Value =
+        serde_json::from_str(&cluster.node(0).run(&["nft", "--json", "list table inet overlay"])?)?;
     let rules: Vec<_> =
         ruleset["nftables"].as_array().into_iter().flatten().filter_map(|item| item.get("rule")).collect();
     Ok(rules.chunk_by(|one, next| one["chain"] == next["chain"]).map(<[_]>::len).max().unwrap_or(0))
