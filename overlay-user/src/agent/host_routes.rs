@@ -11,7 +11,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_bpf::ConnectionTable;
 use overlay_common::header::protocol;
-use overlay_host::netlink::host_routes::HostRoute;
+use overlay_host::{firewall::Rerouting, netlink::host_routes::HostRoute};
 use overlay_model::{
     cluster::{Cluster, Network, PodCidrs},
     datapath::connections::State as ConnectionState,
@@ -116,7 +116,18 @@ impl HostRoutes {
         self.retired = retired.iter().map(|route| route.to).collect();
         desired.extend(retired);
         desired.extend(&self.aliases);
+        let _rerouting = self.start_rerouting(&desired, host);
         health.set(ProblemCode::HostRoute, self.replace(&desired, host).await.err());
+    }
+
+    /// Prepares the connections that new routes take from another network plugin's device.
+    fn start_rerouting(&self, desired: &BTreeSet<HostRoute>, host: &dyn HostNetwork) -> Option<Rerouting> {
+        let contested = self.contested.as_ref().filter(|contested| !contested.is_empty())?;
+        let new = desired.difference(self.installed.as_ref()?).map(|route| route.to);
+        let taken: Vec<IpNet> =
+            new.filter(|half| half.supernet().is_some_and(|whole| contested.contains(&whole))).collect();
+        let started = (!taken.is_empty()).then(|| host.start_rerouting(&taken))?;
+        started.inspect_err(|error| tracing::warn!(%error, "cannot keep the masqueraded connections")).ok()
     }
 
     /// Starts to look for retired routes without connections, if that is due. A later `sync` deletes them.

@@ -150,7 +150,10 @@ impl Cluster {
     /// Gives each node what flannel has on a node without pods. Its VXLAN device is called `vx`.
     pub fn add_flannel(&self) -> Result<()> {
         let nodes = self.lab.hosts.len();
+        let patch =
+            json!({ "metadata": { "annotations": { "flannel.alpha.coreos.com/backend-type": "vxlan" } } });
         (0..nodes).try_for_each(|node| {
+            self.api.patch("Node", &self.lab.hosts[node].name, &patch).context("its Node is missing")?;
             self.node(node).sysctl("net/ipv6/conf/default/accept_dad", "0")?;
             bridge::add_tunnel(self.node(node), node, nodes, |node| addresses::in_pod_cidr(node, 0))
         })

@@ -63,7 +63,7 @@ pub(crate) fn admission() -> Result<()> {
     lab.sh(&patch("own")).map(drop)
 }
 
-/// In a migration, Helm and kubectl say which connections the move of a node interrupts.
+/// In a migration, Helm and kubectl say which connections a node's way back interrupts.
 pub(crate) fn move_warning() -> Result<()> {
     const WARNING: &str = "interrupts the connections";
     let lab = Lab::up("warning", Options::nodes(1)?)?;
@@ -74,18 +74,19 @@ pub(crate) fn move_warning() -> Result<()> {
     };
     let helm = "helm upgrade --install overlay deploy/helm/overlay -n kube-system";
     let label = |arguments| format!("kubectl label node other --overwrite {arguments}");
-    let dry_run = label("overlay/network=overlay --dry-run=server");
+    let dry_run = label("overlay/network=flannel --dry-run=server");
     lab.create("/api/v1/nodes", &serde_json::json!({ "metadata": { "name": "other" } }))?;
+    check(&label("overlay/network=overlay"), false)?;
 
     check(&format!("{helm} --set kubernetes.migrate_from_flannel=true"), true)?;
     until("the policy is active", SLOW, || check(&dry_run, true))?;
-    for (arguments, is_move) in [
-        ("overlay/network=flannel", false),
-        ("overlay/network=overlay", true),
+    for (arguments, moves_back) in [
         ("rack=1", false),
         ("overlay/network=flannel", true),
+        ("rack=2", false),
+        ("overlay/network=overlay", false),
     ] {
-        check(&label(arguments), is_move)?;
+        check(&label(arguments), moves_back)?;
     }
     check(&format!("{helm} --reset-values"), false)?;
     until("the policy is gone", SLOW, || check(&dry_run, false))

@@ -69,12 +69,12 @@ impl Cluster {
         let mut external = during(&self.lab.outside.netns.path(), &node_ports, 0, || {
             during(&client.netns, &self.service, 0, work).map(&mut count)
         })?;
-        // As kubectl warns, a move interrupts the connections through the node's NodePort. The client has one at a time.
+        // As kubectl warns, a move back interrupts the connections through the node's NodePort. The client has one at a time.
         let own_port = node_ports[node].to_string();
-        if lines.contains("overlay/network=")
+        if lines.contains("overlay/network=flannel")
             && let Some(index) = external.failed.iter().position(|error| error.starts_with(&own_port))
         {
-            figure("from flannel", "interrupted by the move of its node", external.failed.remove(index));
+            figure("from flannel", "interrupted by the way back of its node", external.failed.remove(index));
         }
         count(external);
         self.check()
@@ -121,6 +121,7 @@ fn nodes_move_one_by_one_and_back() -> Result<()> {
     for node in &cluster.lab.nodes {
         until("it is healthy", CONVERGE_TIMEOUT, || node.sh("overlay status"))?;
         node.sh(&commands("docs/migrating.md", "Finish", 1)?.join("\n"))?;
+        node.sh("ip link delete flannel.1 && ip link delete flannel-v6.1")?;
     }
     cluster.check()?;
     for (what, [failed, of]) in

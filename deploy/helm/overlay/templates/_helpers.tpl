@@ -47,9 +47,9 @@ labels:
 {{ if and (include "overlay.enabled" .) (.Values.kubernetes | default dict).migrate_from_flannel }}true{{ end }}
 {{- end }}
 
-{{/* These connections have the host's address on the previous plugin's device as their source. */}}
+{{/* These connections have the host's address in our network as their source, which the uninstall removes. */}}
 {{- define "overlay.moveWarning" -}}
-Moving a node between flannel and overlay interrupts the connections through its NodePorts, and from its host to pods and Services; take it out of external load balancers first.
+Moving a node back to flannel interrupts the connections through its NodePorts, and from its host to pods and Services; take it out of external load balancers first.
 {{- end }}
 
 {{/* The flags that say which other network plugins may be on a node. */}}

@@ -1,5 +1,5 @@
 {{- if and (include "overlay.migrating" .) (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy") -}}
-# The client that moves a node by its label gets a warning. This policy denies nothing.
+# The client that moves a node back by its label gets a warning. This policy denies nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -14,8 +14,8 @@ spec:
         resources: [nodes]
   validations:
     - expression: >-
-        object.metadata.?labels[?"overlay/network"].orValue("flannel") ==
-        oldObject.metadata.?labels[?"overlay/network"].orValue("flannel")
+        object.metadata.?labels[?"overlay/network"].orValue("") == "overlay" ||
+        oldObject.metadata.?labels[?"overlay/network"].orValue("") != "overlay"
       message: {{ include "overlay.moveWarning" . | quote }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

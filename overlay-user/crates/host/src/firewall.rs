@@ -49,7 +49,10 @@ use self::{
     nat::dnat,
 };
 pub use self::{
-    conntrack::{RuleChange, flush_udp_conntrack},
+    conntrack::{
+        masqueraded::Rerouting,
+        stale::{RuleChange, flush_udp_conntrack},
+    },
     drops::{DropLog, DroppedPacket, drop_counts},
     exemptions::ignored_exemption,
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},

@@ -276,6 +276,9 @@ impl View {
             }
         }
         self.left_out = left_out;
+        let had_flannel = |node: &Node| self.objects.node(&node.name).is_some_and(|facts| facts.had_flannel);
+        let migrated = members.iter().filter(|(node, _)| had_flannel(node));
+        cidrs.migrated.extend(migrated.flat_map(|(_, cidr)| cidr.subnets()));
         let endpoints = members.iter().map(|(node, cidr)| host(node, cidr)).chain(self.pods.endpoints());
         let services = self.objects.services().map(|(key, _)| self.service(key));
         Cluster {

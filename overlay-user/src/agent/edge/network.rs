@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::{
+    firewall::Rerouting,
     netlink::{
         Host, UnderlayError, UnderlaySelect,
         anchor::{Anchor, AnchorError},
@@ -116,6 +117,7 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     async fn add_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>>;
+    fn start_rerouting(&self, subnets: &[IpNet]) -> io::Result<Rerouting>;
 }
 
 #[async_trait]
@@ -305,5 +307,9 @@ impl HostNetwork for Host {
 
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>> {
         foreign_routes()
+    }
+
+    fn start_rerouting(&self, subnets: &[IpNet]) -> io::Result<Rerouting> {
+        Rerouting::start(subnets)
     }
 }

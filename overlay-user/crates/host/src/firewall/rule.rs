@@ -49,6 +49,8 @@ const NEIGHBOURS: [u8; 2] = [135, 136];
 #[derive(Clone, Copy, Debug)]
 #[repr(u32)]
 pub(super) enum State {
+    /// Invalid.
+    Invalid = 1,
     /// Established or related.
     Established = 1 << 1 | 1 << 2,
     /// New.

@@ -4,7 +4,7 @@
 //! so the datapath derives the MAC address from either IP address (`pod_mac`).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     ops::Range,
 };
@@ -120,12 +120,19 @@ pub struct PodCidrs {
     all: BTreeMap<IpNet, (MacAddr, u16)>,
     /// Those of the nodes that have not migrated yet. They are outside the network, and the host routes them.
     pub unmigrated: Vec<IpNet>,
+    /// Those whose host has had their first address, on flannel's device. Its connections keep that source.
+    pub migrated: BTreeSet<IpNet>,
 }
 
 impl PodCidrs {
     /// Starts with this node's pod CIDR.
     pub fn new(own: &PodCidr) -> Self {
-        let mut cidrs = Self { own: own.clone(), all: BTreeMap::new(), unmigrated: Vec::new() };
+        let mut cidrs = Self {
+            own: own.clone(),
+            all: BTreeMap::new(),
+            unmigrated: Vec::new(),
+            migrated: BTreeSet::new(),
+        };
         cidrs.put(own);
         cidrs
     }

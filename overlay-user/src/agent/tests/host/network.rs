@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_host::{
+    firewall::Rerouting,
     netlink::{
         UnderlayError, UnderlaySelect,
         anchor::{Anchor, AnchorError},
@@ -273,6 +274,11 @@ impl HostNetwork for FakeHost {
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError> {
         self.call()?.routes.remove(&route);
         Ok(())
+    }
+
+    fn start_rerouting(&self, _: &[IpNet]) -> io::Result<Rerouting> {
+        drop(self.call()?);
+        Ok(Rerouting::default())
     }
 
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>> {

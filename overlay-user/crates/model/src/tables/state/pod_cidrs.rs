@@ -10,14 +10,22 @@ use crate::{
     tables::{BackendSet, BackendSetKey, Clients, Route, Tables, Vip, event::Underlay},
 };
 
+/// With this mask, `pod_mac` derives the host's MAC address from the first address of its pod CIDR: both numbers are even.
+const HOST_MASK: u16 = 1;
+
 impl Tables {
-    /// Adds routes to the other nodes' pod CIDRs.
+    /// Adds routes to the other nodes' pod CIDRs, and the addresses that hosts have had under flannel.
     pub(super) fn add_pod_cidrs(&mut self, network: &Network, cidrs: &PodCidrs) {
         let (vni, Some(gateway)) = (network.vni, network.gateway_mac()) else { return };
-        for (subnet, host, block) in cidrs.others() {
-            self.routes
-                .insert((vni, subnet), Route { vni, gateway, next: Some(host), pod_mask: block, mtu: None });
+        for (subnet, host, pod_mask) in cidrs.others() {
+            let route = Route { vni, gateway, next: Some(host), pod_mask, mtu: None };
+            self.routes.insert((vni, subnet), route);
+            if cidrs.migrated.contains(&subnet) {
+                self.routes.insert((vni, subnet.network().into()), Route { pod_mask: HOST_MASK, ..route });
+            }
         }
+        let own = cidrs.own().subnets().iter().filter(|subnet| cidrs.migrated.contains(subnet));
+        self.neigh.extend(own.map(|subnet| ((vni, subnet.network()), cidrs.own().host_mac())));
     }
 
     /// Adds the frontends of a service. Its VIPs are outside the subnets and have no FDB entry.
