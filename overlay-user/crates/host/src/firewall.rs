@@ -68,9 +68,7 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use crate::deprecated::firewall::*;
-
-/// The prefix of the host's interfaces in our networks.
-pub const OWN_DEVICES: &str = "ov-";
+pub use crate::netlink::OWN_DEVICES;
 
 /// The desired firewall configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -38,6 +38,9 @@ use socket::{Rtnl, RtnlError};
 use std::{collections::BTreeSet, net::IpAddr};
 use underlay::RouteCache;
 
+/// The prefix of the host's interfaces in our networks.
+pub const OWN_DEVICES: &str = "ov-";
+
 /// The network configuration of the agent's own namespace.
 #[derive(Debug)]
 pub struct Host {

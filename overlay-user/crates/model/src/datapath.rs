@@ -211,7 +211,9 @@ pub enum DatapathError {
         reason: String,
     },
     /// The step's device no longer exists.
-    #[error("the device with index {ifindex} is gone; add its endpoint again")]
+    #[error(
+        "the device with index {ifindex} is gone; restore it if it is a NIC, or else add its endpoint again"
+    )]
     DeviceGone {
         /// The device.
         ifindex: Ifindex,

@@ -2,7 +2,7 @@
 
 pub use super::underlay::addresses::DeviceAddress;
 use super::{
-    Host, UnderlayError, UnderlaySelect, generic,
+    Host, OWN_DEVICES, UnderlayError, UnderlaySelect, generic,
     nics::framing,
     socket::{Rtnl, RtnlError, Verb},
     veth::{Pair, host_end::has_arp},
@@ -187,7 +187,10 @@ pub(super) fn choose_link<'a>(
 ) -> Result<(&'a Link, Vteps), UnderlayError> {
     let (link, vteps) = match select {
         UnderlaySelect::Device(name) => {
-            let link = links.values().find(|link| link.name == *name).ok_or_else(|| missing(name, links))?;
+            let link = links
+                .values()
+                .find(|link| link.name == *name)
+                .ok_or_else(|| missing(name, links, addresses))?;
             (link, vteps_of(link, declared, addresses)?)
         }
         UnderlaySelect::Addresses(vteps) => {
@@ -209,10 +212,14 @@ pub(super) fn choose_link<'a>(
     Ok((link, vteps))
 }
 
-fn missing(name: &str, links: &BTreeMap<Ifindex, Link>) -> UnderlayError {
-    let known: Vec<&str> =
-        links.values().map(|link| link.name.as_str()).filter(|name| *name != "lo").collect();
-    let known = if known.is_empty() { "(this host has no device)".to_owned() } else { known.join(", ") };
+fn missing(name: &str, links: &BTreeMap<Ifindex, Link>, addresses: &[Address]) -> UnderlayError {
+    let is_usable = |link: &&Link| {
+        link.ifindex != LOOPBACK
+            && !link.name.starts_with(OWN_DEVICES)
+            && vteps_of(link, None, addresses).is_ok()
+    };
+    let known: Vec<&str> = links.values().filter(is_usable).map(|link| link.name.as_str()).collect();
+    let known = if known.is_empty() { "(no device has an address)".to_owned() } else { known.join(", ") };
     UnderlayError::Missing { name: name.to_owned(), known }
 }
 
@@ -382,4 +389,38 @@ pub(super) fn address_of_reply(reply: RouteNetlinkMessage) -> Option<Address> {
             && message.header.scope != AddressScope::Host,
         message,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_usable_devices_are_suggested_for_a_missing_underlay() {
+        let devices = [
+            ("lo", Some("127.0.0.1")),
+            ("eth0", Some("192.0.2.1")),
+            ("eth1", Some("fd00::1")),
+            ("veth0", Some("fe80::1")),
+            ("ov-blue", Some("10.1.0.2")),
+            ("overlay-anchor", None),
+        ];
+        let (mut links, mut addresses) = (BTreeMap::new(), Vec::new());
+        for (index, (name, ip)) in (1..).zip(devices) {
+            let (ifindex, mut message) = (Ifindex(index), LinkMessage::default());
+            message.header.index = index;
+            message.attributes.push(LinkAttribute::IfName(name.to_owned()));
+            links.insert(ifindex, link_of(message));
+            let ip = ip.map(|ip| ip.parse().expect("an address"));
+            addresses.extend(ip.map(|ip| Address {
+                ifindex,
+                ip,
+                primary: true,
+                message: AddressMessage::default(),
+            }));
+        }
+        let error = choose_link(&links, &addresses, &UnderlaySelect::Device("eth9".into()), None)
+            .expect_err("missing");
+        assert!(error.to_string().ends_with("one of: eth0, eth1"), "{error}");
+    }
 }

@@ -332,7 +332,7 @@ problem_codes! {
         "create the network with `-o policy`, which isolates each task until its rules apply";
     LoopbackAddressed, "loopback_addressed", Note,
         "a client has lately tried `::1` for a port, or 127.0.0.1 for a NodePort, a pod's host port, or a port of a network without `publish`",
-        "unless it falls back to IPv4 or wants a server of the host, connect to another address of the host, or give the container a host port at 127.0.0.1";
+        "if that client fails, connect to another address of the host, or give the container a host port at 127.0.0.1";
     HostBackendBlocked, "host_backend_blocked", Degraded,
         "in the last minute, the host's firewall has dropped a connection to a Service's `hostNetwork` endpoint on this node",
         "accept the Service CIDR as a source in this host's `INPUT` chain, as you do the pod CIDR";
