@@ -143,7 +143,7 @@ fn a_node_uses_flannel_until_it_has_moved_and_keeps_its_connections() -> Result<
         cluster.node(0).ip("link delete vx")?;
         until("overlay carries the traffic", TIMEOUT, || open(&cluster, Protocol::Tcp)).map(drop)
     })?;
-    // No packet of the client shows the server's node the way back.
+    // The server sends first, so its node has recorded no return path.
     for [mut client, mut server] in watches {
         server.write_all(b"x")?;
         client.read_exact(&mut [0]).with_context(|| format!("{client:?} gets nothing from {server:?}"))?;

@@ -63,7 +63,7 @@ pub(crate) fn admission() -> Result<()> {
     lab.sh(&patch("own")).map(drop)
 }
 
-/// In a migration, Helm and kubectl say which connections a node's way back interrupts.
+/// In a migration, Helm and kubectl say which connections a node's rollback interrupts.
 pub(crate) fn move_warning() -> Result<()> {
     const WARNING: &str = "interrupts the connections";
     let lab = Lab::up("warning", Options::nodes(1)?)?;

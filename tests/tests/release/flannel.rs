@@ -74,7 +74,7 @@ impl Cluster {
         if lines.contains("overlay/network=flannel")
             && let Some(index) = external.failed.iter().position(|error| error.starts_with(&own_port))
         {
-            figure("from flannel", "interrupted by the way back of its node", external.failed.remove(index));
+            figure("from flannel", "interrupted by the rollback of its node", external.failed.remove(index));
         }
         count(external);
         self.check()
