@@ -116,7 +116,7 @@ spec:
       initContainers:
         - name: check-node
           args: [kubernetes, check-node, --pin-dir=/host/sys/fs/bpf/overlay]
-          image: localhost/overlay:0.4.0
+          image: localhost/overlay:0.5.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -131,7 +131,7 @@ spec:
             - {name: cni-conf, mountPath: /etc/cni/net.d, readOnly: true}
         - name: install-plugin
           args: [kubernetes, install-plugin, --host-root=/host]
-          image: localhost/overlay:0.4.0
+          image: localhost/overlay:0.5.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -150,7 +150,7 @@ spec:
         # Last, because the runtime calls the plugin as soon as this file exists.
         - name: install-config
           args: [kubernetes, install-config]
-          image: localhost/overlay:0.4.0
+          image: localhost/overlay:0.5.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -164,7 +164,7 @@ spec:
       containers:
         - name: agent
           args: [agent]
-          image: localhost/overlay:0.4.0
+          image: localhost/overlay:0.5.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

@@ -15,13 +15,16 @@ pub enum Release {
     D8f34259,
     /// 0.3.0, ABI 20: adds DNS, selectors, translation and nodes behind NAT.
     R3212c772,
+    /// 0.4.0, ABI 20: adds `cluster join`, `--publish`, the identity of nodes and reports of lost edits.
+    R99f6325f,
 }
 
 impl Release {
     /// All releases.
-    pub const ALL: [Self; 4] = [Self::C81df54, Self::E297773, Self::D8f34259, Self::R3212c772];
+    pub const ALL: [Self; 5] =
+        [Self::C81df54, Self::E297773, Self::D8f34259, Self::R3212c772, Self::R99f6325f];
     /// The release from which CI upgrades.
-    pub const LATEST: Self = Self::R3212c772;
+    pub const LATEST: Self = Self::R99f6325f;
 
     /// Its abbreviated commit.
     pub fn commit(self) -> &'static str {
@@ -30,6 +33,7 @@ impl Release {
             Self::E297773 => "e297773",
             Self::D8f34259 => "d8f34259",
             Self::R3212c772 => "3212c772",
+            Self::R99f6325f => "99f6325f",
         }
     }
 

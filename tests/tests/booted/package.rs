@@ -21,13 +21,13 @@ fn versions(site: &BootedLab) -> Result<Vec<String>> {
 pub(crate) fn upgrade(site: &mut BootedLab) -> Result<()> {
     site.start_with_blue(PREVIOUS_DEB)?;
     let before = versions(site)?;
-    ensure!(before == ["0.3.0"; 3], "{before:?}");
+    ensure!(before == ["0.4.0"; 3], "{before:?}");
     let pings = Pings::start(site)?;
     site.guest.sh(&format!("dpkg -i {CURRENT_DEB}"))?;
     let after = versions(site)?;
     ensure!(after == [env!("CARGO_PKG_VERSION"); 3], "{after:?}");
     site.add_red()?;
-    pings.finish_without_loss(site, "upgrade from 0.3.0")?;
+    pings.finish_without_loss(site, "upgrade from 0.4.0")?;
     site.check_units()
 }
 

@@ -1,8 +1,8 @@
-//! An upgrade from the latest release keeps the open connections to every kind of frontend.
+//! An upgrade from the latest release, or from 0.3.0 with its rule per port, keeps the open connections to every kind of frontend.
 
 use std::{
     net::{IpAddr, SocketAddr},
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -44,13 +44,18 @@ fn upgrade(host: &mut Host, binary: &Path, client: &Netns, ports: &[u16]) -> Res
     };
     let has_maps =
         |host: &Host| anyhow::Ok(host.netns.run(&["nft", "list table inet overlay"])?.contains(" map {"));
-    ensure!(!has_maps(host)?, "the control: the release has one rule per port");
+    let before = host.status()?["version"].take();
     host.stop_agent()?;
     binary.clone_into(&mut host.overlay);
     host.spawn_agent()?;
     until("the new rules", 3 * TIMEOUT, || {
         assert_alive();
         ensure!(has_maps(host)?);
+        let status = host.status()?;
+        ensure!(
+            status["version"] != before && status["audit"]["runs"] != 0,
+            "the new agent has not audited them"
+        );
         host.cli("status")
     })?;
     assert_alive();
@@ -60,7 +65,23 @@ fn upgrade(host: &mut Host, binary: &Path, client: &Netns, ports: &[u16]) -> Res
 #[test]
 fn host_ports_published_ports_and_mesh_ports_stay_open() -> Result<()> {
     let name = "frontends::host_ports_published_ports_and_mesh_ports_stay_open";
-    let Some(previous) = Release::LATEST.binary(name) else { return Ok(()) };
+    Release::LATEST.binary(name).map_or(Ok(()), upgrade_plain_host)
+}
+
+#[test]
+fn node_ports_stay_open() -> Result<()> {
+    Release::LATEST.binary("frontends::node_ports_stay_open").map_or(Ok(()), upgrade_kubernetes_node)
+}
+
+#[test]
+fn the_ports_of_an_earlier_release_stay_open() -> Result<()> {
+    let name = "frontends::the_ports_of_an_earlier_release_stay_open";
+    let Some(previous) = Release::R3212c772.binary(name) else { return Ok(()) };
+    upgrade_plain_host(previous.clone())?;
+    upgrade_kubernetes_node(previous)
+}
+
+fn upgrade_plain_host(previous: PathBuf) -> Result<()> {
     let mut fleet = Fleet::unstarted("cports", 1);
     let current = std::mem::replace(&mut fleet.lab.hosts[0].overlay, previous);
     fleet.lab.hosts[0].netns.enable_forwarding()?;
@@ -86,9 +107,7 @@ fn host_ports_published_ports_and_mesh_ports_stay_open() -> Result<()> {
     upgrade(&mut fleet.lab.hosts[0], &current, &client, &[8000, 8100, 8200])
 }
 
-#[test]
-fn node_ports_stay_open() -> Result<()> {
-    let Some(previous) = Release::LATEST.binary("frontends::node_ports_stay_open") else { return Ok(()) };
+fn upgrade_kubernetes_node(previous: PathBuf) -> Result<()> {
     let mut cluster = Cluster::new("cnodeports", 1, PodNetwork::Overlay)?;
     let current = std::mem::replace(&mut cluster.lab.hosts[0].overlay, previous);
     cluster.start_agents()?;

@@ -36,6 +36,8 @@ const SETUP: &[(Release, &str)] = &[
         Release::R3212c772,
         "policy add db --network shop --for compose:shop/db --allow-from container-label:tier=web",
     ),
+    (Release::R99f6325f, "network create public --subnet 10.6.0.0/24 --publish"),
+    (Release::R99f6325f, "policy add both --network public --for db,endpoint:db --allow-from web"),
 ];
 
 /// What the state directory of a release must restore, as the commands list it.
@@ -143,4 +145,9 @@ fn the_state_directory_of_d8f34259_opens() {
 #[test]
 fn the_state_directory_of_3212c772_opens() {
     check(Release::R3212c772);
+}
+
+#[test]
+fn the_state_directory_of_99f6325f_opens() {
+    check(Release::R99f6325f);
 }

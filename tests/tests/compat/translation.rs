@@ -48,7 +48,7 @@ fn an_earlier_release_gets_vxlan() {
 #[test]
 fn flows_to_and_from_the_latest_release_are_translated() {
     let name = "translation::flows_to_and_from_the_latest_release_are_translated";
-    let Some(previous) = Release::R3212c772.binary(name) else { return };
+    let Some(previous) = Release::LATEST.binary(name) else { return };
     let builder = LabBuilder::pair("ctrans3").network_options(BLUE, TRANSLATED).reuse_programs(false);
     let lab = builder.with(|lab| lab.hosts[1].overlay = previous).start();
     wait_switched(&lab.hosts, 1).expect("loaded");
@@ -66,8 +66,8 @@ fn flows_to_and_from_the_latest_release_are_translated() {
 }
 
 #[test]
-fn direct_routing_with_the_latest_release_has_a_note_on_port_filters() {
-    let name = "translation::direct_routing_with_the_latest_release_has_a_note_on_port_filters";
+fn an_earlier_release_gets_a_note_on_port_filters() {
+    let name = "translation::an_earlier_release_gets_a_note_on_port_filters";
     let Some(previous) = Release::R3212c772.binary(name) else { return };
     let builder =
         LabBuilder::pair("cdirect3").network_options(BLUE, "routing = \"auto\"\n").reuse_programs(false);

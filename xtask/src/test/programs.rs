@@ -47,7 +47,7 @@ pub(super) fn prepare(tier: Tier, options: &Options) -> Result<Programs> {
         }
         _ => {}
     }
-    if let Some(release) = options.selection().older_release(tier) {
+    for release in options.selection().older_releases(tier) {
         programs.extend(optional("OVERLAY_RELEASES_DIR", || earlier::binary(release))?);
     }
     Ok(programs)

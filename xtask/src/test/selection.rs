@@ -1,5 +1,7 @@
 //! Which tiers, and which of their tests, a run includes. `Quick` and `Rest` together run each of CI's tests once.
 
+use std::collections::BTreeSet;
+
 use overlay_lab::Release;
 
 use super::{filters::Filters, tier::Tier};
@@ -29,12 +31,12 @@ const CI_DOCKER: [&str; 14] = [
     "differential::",
     "machine::",
     "operation::",
-    "plain::readme::",
+    "plain::",
     "plugin::",
     "policy::the_suggested",
     "protection::",
     "publish::the_ports",
-    "reachability::standalone::",
+    "reachability::",
     "restart::",
     "services::",
     "shared_proxy::",
@@ -56,11 +58,14 @@ pub(super) const CI_ENCRYPTION_KERNEL: &str = "6.12";
 /// The seed of CI's fuzzing, so that an unrelated change cannot fail it.
 pub(super) const CI_SEED: u64 = 1;
 /// The tests that run an older release. CI builds only the latest one.
-const WITH_OLDER_RELEASE: [(Tier, &str, Release); 7] = [
+const WITH_OLDER_RELEASE: [(Tier, &str, Release); 10] = [
     (Tier::Cluster, "policy::a_node_of_an_earlier_release", Release::E297773),
     (Tier::Compat, "dns::containers_of_an_earlier_release", Release::D8f34259),
     (Tier::Compat, "nat::an_earlier_release", Release::D8f34259),
-    (Tier::Compat, "translation::an_earlier_release", Release::D8f34259),
+    (Tier::Compat, "translation::an_earlier_release_gets_vxlan", Release::D8f34259),
+    (Tier::Compat, "frontends::the_ports_of_an_earlier_release", Release::R3212c772),
+    (Tier::Compat, "mixed::an_earlier_release", Release::R3212c772),
+    (Tier::Compat, "translation::an_earlier_release_gets_a_note", Release::R3212c772),
     (Tier::Faults, "previous_release::", Release::E297773),
     (Tier::Hosts, "start_order::a_rolling_upgrade", Release::E297773),
     (Tier::Netns, "direct::settings::a_node_of_an_earlier_release", Release::E297773),
@@ -68,7 +73,6 @@ const WITH_OLDER_RELEASE: [(Tier, &str, Release); 7] = [
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
     // Each starts its own agents under emulation.
-    (Tier::Encryption, "churn::"),
     (Tier::Encryption, "nat::"),
     (Tier::Encryption, "sites::"),
     (Tier::Encryption, "wire::"),
@@ -136,12 +140,12 @@ impl Selection {
         filters
     }
 
-    /// The older release whose binary some of those tests need.
-    pub(super) fn older_release(self, tier: Tier) -> Option<Release> {
+    /// The older releases whose binaries some of those tests need.
+    pub(super) fn older_releases(self, tier: Tier) -> BTreeSet<Release> {
         if matches!(self, Self::Quick | Self::Rest) {
-            return None;
+            return BTreeSet::new();
         }
-        WITH_OLDER_RELEASE.into_iter().find(|(of, ..)| *of == tier).map(|(.., release)| release)
+        WITH_OLDER_RELEASE.into_iter().filter(|(of, ..)| *of == tier).map(|(.., release)| release).collect()
     }
 
     /// How `Quick` and `Rest` divide a tier.
