@@ -1,5 +1,6 @@
 //! Compose and podman on plain hosts: names, selectors, labels, and the commands of the manual.
 
+mod addresses;
 mod application;
 mod bridge;
 mod manual;

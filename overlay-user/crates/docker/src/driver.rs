@@ -11,6 +11,7 @@ mod network;
 mod ports;
 mod problems;
 mod rejoin;
+mod requester;
 mod takeover;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@ mod allocator;
 mod containers;
 mod daemon;
 mod inspect;
+mod locks;
 mod membership;
 mod networks;
 mod plugins;

@@ -220,9 +220,7 @@ impl<A: AgentApi> Driver<A> {
         let ip = match (request.address.as_str(), is_gateway) {
             ("", true) => self.gateway_of(&id).await?,
             ("", false) if is_allocator => self.allocator_address(&id).await?,
-            ("", false) => {
-                self.free_address(&id, request.options.get(CONTAINER).map(|name| shortened(name))).await?
-            }
+            ("", false) => self.free_address(&id, request.options.get(CONTAINER).cloned()).await?,
             (given, _) => given
                 .parse()
                 .map_err(|_| DriverError::Refused(format!("{} is not a valid address", quoted(given))))?,
@@ -284,6 +282,8 @@ impl<A: AgentApi> Driver<A> {
         let pool = id.range.unwrap_or(id.pool);
         match (self.scope(), pool) {
             (Scope::Cluster, _) => {
+                let container = if container.is_some() { container } else { self.requester(id.pool).await };
+                let container = container.map(|name| shortened(&name));
                 let leased = self.leased_address(id, container.as_deref()).await;
                 let is_owner = |network: &&Network| {
                     (id.owner.is_empty() || id.owner == network.create.name)

@@ -1,6 +1,7 @@
 //! Whatever Docker is asked for is honoured, refused or reported. `table` says which, and this finds what to report. Pure.
 
 mod containers;
+mod labels;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -100,6 +101,7 @@ impl Reviewed<'_> {
     /// `endpoints` are those of the cluster, if there is such a network.
     pub(super) fn findings(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
         let mut all = self.of_containers();
+        all.extend(self.misplaced_labels());
         for (spec, stored) in self.networks() {
             all.extend(self.of_network(spec, stored));
         }

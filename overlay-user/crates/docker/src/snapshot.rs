@@ -68,6 +68,8 @@ pub(super) struct HostView {
     pub(super) networks: Networks,
     /// The running containers, by the engine's identifiers of their endpoints.
     pub(super) containers: HashMap<String, Arc<Container>>,
+    /// All running containers, including those without an endpoint.
+    pub(super) running: Vec<Arc<Container>>,
     pub(super) daemon: DaemonConfig,
 }
 

@@ -75,7 +75,7 @@ impl Job for ListHost {
         let networks = driver.engine.networks().await?;
         driver.set_builtin_vnis(builtin_vnis(&networks));
         let daemon = last.as_ref().map_or_else(DaemonConfig::read, |last| last.daemon.clone());
-        let mut view = HostView { listed, networks, containers: [].into(), daemon };
+        let mut view = HostView { listed, networks, containers: [].into(), running: Vec::new(), daemon };
         let running = driver.engine.containers(&[]).await?;
         driver.set_running(running.iter().flat_map(|it| it.networks.keys().cloned()).collect());
         for mut container in running {
@@ -84,6 +84,7 @@ impl Job for ListHost {
             }
             let container = Arc::new(container);
             view.containers.extend(container.networks.keys().map(|id| (id.clone(), Arc::clone(&container))));
+            view.running.push(container);
         }
         let is_complete = driver.read(|content| {
             content.endpoints.keys().filter_map(|id| view.containers.get(id)).all(|it| it.settings.is_some())
@@ -131,7 +132,7 @@ impl Job for ListInventory {
 
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, _: &mut Turn<()>) -> Result<Next> {
         let (start, mut unused) = (Instant::now(), driver.read(|content| content.images.clone()));
-        let all = driver.engine.containers(&["created", "running", "paused", "restarting", "exited"]).await?;
+        let all = driver.engine.all_containers().await?;
         unused.retain(|image, _| all.iter().all(|container| container.image != *image));
         driver.snapshot.inventory.set(all);
         let pause = LISTINGS.pause(start.elapsed());

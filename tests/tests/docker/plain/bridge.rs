@@ -1,5 +1,6 @@
 //! Runs a generated Compose project on Docker's bridge on one host, and on our driver across two. After each command, the
-//! same containers must respond at the same names and ports, and see the same kind of source address.
+//! same containers must respond at the same names and ports, and see the same kind of source address. So must they for a
+//! client that resolves each name only once, as nginx does.
 
 use std::{collections::BTreeSet, fs};
 
@@ -16,10 +17,16 @@ use crate::{cli::is_ours, standalone::DRIVER};
 
 const SERVICES: [&str; 3] = ["s0", "s1", "s2"];
 const NETWORKS: [&str; 2] = ["back", "front"];
-const COMMANDS: [&str; 7] = ["restart", "stop", "scale", "run", "build", "down", "reboot"];
+const COMMANDS: [&str; 8] = ["restart", "recreate", "stop", "scale", "run", "build", "down", "reboot"];
 /// Prints what responds at each name. The container's own addresses are replaced.
 const PROBE: &str = r#"own=$(busybox ip -o -4 address | busybox awk -F '[ /]+' '{ printf "s/ %s$/ itself/;", $4 }')
 for name; do echo "$name: $(timeout 2 wget -qO- http://$name 2> /dev/null)" & done | busybox sed "$own""#;
+/// Prints what responds at the address that each name had at its first lookup. `/resolved` has those addresses.
+const CACHING_PROBE: &str = r#"busybox mkdir -p /resolved
+for name in s0 s1; do {
+    [ -s /resolved/$name ] || timeout 2 getent ahostsv4 $name | busybox awk 'NR == 1 { print $1 }' > /resolved/$name
+    echo "cached $name: $(timeout 2 wget -qO- http://$(busybox cat /resolved/$name) 2> /dev/null | busybox cut -d' ' -f1)"
+} & done"#;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
@@ -130,9 +137,18 @@ impl Side {
         Ok(lines.into_iter().flatten().collect())
     }
 
+    /// Makes the caching clients resolve their names again.
+    fn forget_addresses(self, site: &ComposeLab) {
+        for (index, name) in SERVICES.into_iter().enumerate() {
+            let script = format!("docker exec {}-{name}-1 busybox rm -rf /resolved", self.project());
+            let _may_be_stopped = site.sh(self.host(index), &script);
+        }
+    }
+
     fn apply(self, site: &ComposeLab, command: &str, service: usize) -> Result<()> {
         let (host, name) = (self.host(service), SERVICES[service]);
         match command {
+            "recreate" => self.compose(site, host, &format!("up -d --force-recreate {name}")),
             "scale" => self.compose(site, self.host(2), "up -d --scale s2=2 s2"),
             "run" => self.compose(site, self.host(2), "run --rm s2 busybox true"),
             "build" => {
@@ -160,11 +176,16 @@ fn reboot(site: &ComposeLab, host: usize) -> Result<()> {
 }
 
 /// Returns the number of responses, once both projects give the same ones.
-fn compare(site: &ComposeLab) -> Result<usize> {
+fn compare(site: &ComposeLab, command: &str) -> Result<usize> {
     until("both projects behave alike", CONVERGE_TIMEOUT, || {
-        let seen = map_parallel(&Side::BOTH, 2, |side| side.observe(site))
-            .into_iter()
-            .collect::<Result<Vec<_>>>()?;
+        let observe = |side: &Side| {
+            // After any other command, the bridge may give a container another address too.
+            if !matches!(command, "restart" | "recreate") {
+                side.forget_addresses(site);
+            }
+            side.observe(site)
+        };
+        let seen = map_parallel(&Side::BOTH, 2, observe).into_iter().collect::<Result<Vec<_>>>()?;
         let only = |one: usize| seen[one].difference(&seen[1 - one]).collect::<Vec<_>>();
         ensure!(seen[0] == seen[1], "the bridge has {:?}, and overlay {:?}", only(0), only(1));
         Ok(seen[0].iter().filter(|line| line.contains(": host-")).count())
@@ -180,17 +201,20 @@ fn a_project_behaves_as_on_dockers_bridge() -> Result<()> {
     for seed in (first_seed()..).take(if full() { 10 } else { 2 }) {
         for engine in &site.hosts.lab.engines {
             let dir = engine.path("/run/work");
-            fs::write(dir.join("probe"), PROBE)?;
+            fs::write(dir.join("probe"), format!("{CACHING_PROBE}\n{PROBE}\nwait"))?;
             fs::write(dir.join("Dockerfile"), "FROM nginx\nLABEL built=true\n")?;
             for side in Side::BOTH {
                 fs::write(dir.join(format!("{}.json", side.project())), side.file(seed).to_string())?;
             }
         }
-        let commands = COMMANDS.into_iter().cycle().skip(seed as usize % COMMANDS.len() * 4).take(4);
+        let commands =
+            COMMANDS.into_iter().cycle().skip((4 * seed + seed / 3) as usize % COMMANDS.len()).take(4);
         for (step, command) in ["up"].into_iter().chain(commands).enumerate() {
-            let applied =
-                Side::BOTH.into_iter().try_for_each(|side| side.apply(&site, command, step % SERVICES.len()));
-            let compared = applied.and_then(|()| compare(&site));
+            // The caching clients ask for the services that are never scaled.
+            let cached = ["recreate", "restart"].into_iter().position(|other| other == command);
+            let service = cached.unwrap_or((step + seed as usize / 2) % SERVICES.len());
+            let applied = Side::BOTH.into_iter().try_for_each(|side| side.apply(&site, command, service));
+            let compared = applied.and_then(|()| compare(&site, command));
             responses += compared
                 .with_context(|| format!("seed {seed}, after {command}: {}", Side::Ours.file(seed)))?;
         }

@@ -18,6 +18,7 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("icc", icc),
             ("first_packet", first_packet),
             ("connected", connected),
+            ("sidecar", sidecar),
             ("docker_user", docker_user),
             ("ipv6_clients", ipv6_clients),
             ("port_ranges", port_ranges),
@@ -44,6 +45,24 @@ fn cure(site: &ComposeLab, key: &str, code: &str) -> Result<()> {
     let found = all.iter().find(|it| it["code"] == code).context("it has another severity")?;
     site.sh(0, text(found, "fix").split_once("run: ").context("it has no command")?.1)?;
     wait_reported(site.engine(0)?, key, &[])
+}
+
+fn sidecar(site: &ComposeLab) -> Result<()> {
+    let file = |owner: &str| {
+        let labels = "labels: { overlay.allow-from: web 6379 }";
+        let image = if owner == "db" { "nginx" } else { "redis" };
+        let service = format!("  side: {{ image: {image}, network_mode: 'service:{owner}', {labels} }}");
+        site.write_compose(&example().replace("services:\n", &format!("services:\n{service}\n")))
+    };
+    file("web")?;
+    site.sh(0, "docker compose up -d")?;
+    site.reports(0, r#"move the label to container \"shop-web-1\""#)?;
+    wait_reported(site.engine(0)?, "problems", &["policy_refused"])?;
+    // The control: this owner has the same label.
+    file("db")?;
+    site.sh(0, "docker compose up -d; docker run -d --network none --label overlay.allow-from=web nginx")?;
+    site.reports(0, "it is in no network of this driver")?;
+    wait_reported(site.engine(0)?, "problems", &[])
 }
 
 fn projects(site: &ComposeLab) -> Result<()> {

@@ -65,6 +65,8 @@ pub(crate) struct Container {
     pub(crate) is_running: bool,
     /// The names and IDs of its networks, also while it has no endpoints.
     pub(crate) configured_networks: BTreeSet<String>,
+    /// The ID or name of the container whose network namespace it shares.
+    pub(crate) network_owner: Option<String>,
     /// Its labels, including those of its image.
     pub(crate) all_labels: Labels,
     /// `None` unless it runs in one of our networks, and could be inspected.
@@ -88,6 +90,11 @@ impl Dockerd {
             ListContainersOptions { all: true, filters: Some(filters.into()), ..Default::default() };
         let listed = self.connect().await?.list_containers((!states.is_empty()).then_some(options)).await?;
         Ok(listed.into_iter().map(Container::of).collect())
+    }
+
+    /// The containers that run or can start, the newest first.
+    pub(crate) async fn all_containers(&self) -> Result<Vec<Container>, EngineError> {
+        self.containers(&["created", "running", "paused", "restarting", "exited"]).await
     }
 
     pub(crate) async fn image_labels(&self, image: &str) -> Result<BTreeSet<LabelHash>, EngineError> {
@@ -161,6 +168,9 @@ impl Container {
                 .and_then(|service| specs::stack_of(service, labels.get(specs::STACK_LABEL).cloned())),
             service: service.cloned(),
             name,
+            network_owner: container
+                .host_config
+                .and_then(|host| Some(host.network_mode?.strip_prefix("container:")?.to_owned())),
             all_labels: labels,
             ..Self::default()
         }

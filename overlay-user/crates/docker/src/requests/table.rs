@@ -136,7 +136,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "dns_search", Honoured, BY_DOCKER;
     "dns_opt: ndots", Reported(NOTE, &[]), "add `dns_search: internal`";
     "mac_address", Honoured, "the endpoint has it";
-    "network_mode: service", Honoured, "both containers have the names and rules of the first";
+    "network_mode: service", Honoured, "both containers have the names and rules of the first; an `overlay.` label on the second is reported";
     "network_mode: host", Reported(NOTE, &[]), "`overlay network update NAME --host` lets it reach all containers";
     "healthcheck", Honoured, "our services leave out an unhealthy container";
     "restart", Honoured, "the driver repeats a restart that has failed during its outage";

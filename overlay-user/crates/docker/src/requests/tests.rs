@@ -18,6 +18,7 @@ fn codes(key: &str, value: &str, is_new: bool, scope: Scope) -> Vec<ProblemCode>
         listed: Instant::now(),
         networks,
         containers: [].into(),
+        running: Vec::new(),
         daemon: DaemonConfig::default(),
     };
     let stored = &Content { networks: [("n1".to_owned(), network)].into(), ..Content::default() };

@@ -70,6 +70,8 @@ pub struct Machine {
     unsettled: BTreeMap<(String, IpNet), Duration>,
     /// Addresses allocated to an external IPAM client that have no endpoint yet, with the time of allocation.
     pending_ips: BTreeMap<(String, IpAddr), Duration>,
+    /// The names of the containers for which an external IPAM client has leased addresses.
+    lessees: BTreeMap<(String, IpAddr), String>,
     /// The time of the last scan for unused blocks, and the blocks that it found.
     idle: (Duration, BTreeSet<(String, IpNet)>),
     changes: Vec<Change>,
@@ -115,6 +117,7 @@ impl Machine {
             liveness: Liveness::default(),
             unsettled: BTreeMap::new(),
             pending_ips: BTreeMap::new(),
+            lessees: BTreeMap::new(),
             idle: (Duration::ZERO, BTreeSet::new()),
             changes: Vec::new(),
             states: Vec::new(),

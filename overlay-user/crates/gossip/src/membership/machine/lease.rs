@@ -49,6 +49,10 @@ impl Machine {
         let now = self.liveness.now();
         self.pending_ips.retain(|_, since| now.saturating_sub(*since) < PENDING_TTL);
         let ip = self.lease_from(&network, &[subnet], &request)?.ok_or(MembershipError::Settling)?;
+        let mut lessees = std::mem::take(&mut self.lessees);
+        lessees.retain(|key, _| self.pending_ips.contains_key(key) || self.ip_owner(&key.0, key.1).is_some());
+        lessees.extend(request.name.map(|name| ((network.name.clone(), ip), name)));
+        self.lessees = lessees;
         self.pending_ips.insert((network.name, ip), now);
         Ok(ip)
     }
@@ -103,9 +107,12 @@ impl Machine {
                 && free_in(&ip.into(), &none).is_some()
         };
         let freed = self.freed_in(name).map(|(ip, _)| ip).collect();
-        let former = self
-            .freed_in(name)
-            .rfind(|(ip, former)| former.name.is_some() && former.name == request.name && is_free(*ip));
+        let former = request.name.as_ref().and_then(|container| {
+            let own = self.freed_in(name).rfind(|(ip, former)| former.name == request.name && is_free(*ip));
+            own.or_else(|| {
+                self.freed_in(name).rfind(|(ip, former)| former.is_replica_of(container) && is_free(*ip))
+            })
+        });
         let ip = former.map(|(ip, _)| ip).or_else(|| settled.iter().find_map(|block| free_in(block, &freed)));
         if ip.is_some() || settling.iter().any(|block| free_in(block, &none).is_some()) {
             return Ok(ip);

@@ -57,6 +57,15 @@ async fn a_named_container_keeps_its_address() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_name_has_only_its_last_address() {
+    let mut world = World::new(2, None).await;
+    let before = [start(&world, Some("a")).await, start(&world, Some("a")).await];
+    reboot(&mut world).await;
+    assert!(before.contains(&start(&world, Some("a")).await));
+    assert!(!before.contains(&start(&world, Some("a")).await));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_address_of_a_large_block_is_reused_once_it_is_forgotten() {
     let mut world = World::new(1, None).await;
     let v6 = definition(vec!["fd00:6::/64".parse().expect("a prefix")], Vec::new(), None);
