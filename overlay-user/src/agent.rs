@@ -34,6 +34,7 @@ mod report;
 #[cfg(test)]
 mod tests;
 mod underlay;
+mod unreachable;
 mod upgrade;
 mod wiring;
 
@@ -55,6 +56,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
 };
 
+pub(crate) use self::configure::configure_with;
 pub use self::{
     configure::{AgentArgs, configure},
     upgrade::upgrade,

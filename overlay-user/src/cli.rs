@@ -137,7 +137,9 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         Command::Perf(args) => finish_remote(commands::perf(&cli.paths, args)),
         Command::Ipam(Ipam::Check(output)) => finish_remote(commands::ipam_check(&cli.paths, *output)),
         Command::Cluster(Cluster::Init(init)) => finish_local(cluster::init(&cli.paths, init)),
-        Command::Cluster(Cluster::Join { file }) => finish_local(cluster::join(&cli.paths, file)),
+        Command::Cluster(Cluster::Join { file, replace_key }) => {
+            finish_local(cluster::join(&cli.paths, file, *replace_key))
+        }
         Command::Cluster(Cluster::Token(output)) => finish_local(cluster::token(&cli.paths, *output)),
         Command::Cluster(Cluster::Key(_) | Cluster::Accept(_) | Cluster::Leave(_))
         | Command::Key(_)

@@ -28,7 +28,7 @@ pub(crate) use self::{
     capability::{
         Capabilities, ClusterAllocator, EndpointSource, Feature, Ipam, Keyring, LocalAllocator, Store,
     },
-    gossip::load_config,
+    gossip::{StoreToken, load_config},
     membership::{Membership, members},
     types::{LocalNode, Member, NodeStatus, Rejected, RejectedEndpoint, Rejection},
 };

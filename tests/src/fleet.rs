@@ -90,6 +90,17 @@ impl Fleet {
         &self.lab.hosts[host].name
     }
 
+    /// Replaces the cluster key on a host that has no other live member, and returns the new token.
+    pub fn rotate_key(&self, host: usize) -> anyhow::Result<String> {
+        let host = &self.lab.hosts[host];
+        let old = host.query(&["cluster", "key", "list"])?[0]["id"].take();
+        let new = host.query(&["cluster", "key", "install"])?["id"].take();
+        for (verb, id) in [("use", new), ("remove", old)] {
+            host.cli(&format!("cluster key {verb} {}", id.as_str().unwrap_or_default()))?;
+        }
+        host.cli("cluster token")
+    }
+
     /// Waits until every agent sees every other as `Known`.
     pub fn wait_connected(&self) {
         for host in self.all() {

@@ -1,9 +1,10 @@
 //! The agent's command line and configuration.
 
 use clap::Args;
+use overlay_gossip::bootstrap;
 use overlay_model::{config::Config, paths::Paths};
 
-use crate::engine;
+use crate::engine::{self, StoreToken};
 
 /// The options of `overlay agent`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
@@ -18,10 +19,11 @@ pub struct AgentArgs {
 
 /// Loads the agent's configuration and applies the command line to it.
 pub fn configure(paths: &Paths, args: &AgentArgs) -> anyhow::Result<Config> {
-    engine::load_config(
-        paths,
-        args.join.as_deref(),
-        args.insecure,
-        super::underlay::last_vtep(&paths.state_dir),
-    )
+    configure_with(paths, args, bootstrap::accept)
+}
+
+/// Like `configure`, with the function that stores the join token.
+pub(crate) fn configure_with(paths: &Paths, args: &AgentArgs, store: StoreToken) -> anyhow::Result<Config> {
+    let last_vtep = super::underlay::last_vtep(&paths.state_dir);
+    engine::load_config(paths, args.join.as_deref(), store, args.insecure, last_vtep)
 }

@@ -55,6 +55,7 @@ use super::{
     reconciler::Reconciler,
     recovery::Recovery,
     underlay::UnderlayManager,
+    unreachable::UnreachableRoutes,
 };
 use crate::engine::{Capabilities, Engine, Events, Launcher, LocalNode, Membership, Offline};
 
@@ -86,6 +87,7 @@ pub(super) struct Agent {
     direct: DirectRouting,
     gateway_drops: GatewayDrops,
     host_routes: HostRoutes,
+    unreachable: UnreachableRoutes,
     hostname: Hostname,
     recovery: Recovery,
     state_dir: PathBuf,
@@ -144,6 +146,7 @@ impl Agent {
             direct: DirectRouting::default(),
             gateway_drops: GatewayDrops::default(),
             host_routes: HostRoutes::default(),
+            unreachable: UnreachableRoutes::open(&paths.state_dir, &mut state),
             hostname: Hostname::new(config),
             state_dir: paths.state_dir.clone(),
             recovery: Recovery::new(capabilities.stores_endpoints),

@@ -201,6 +201,9 @@ pub(super) enum Cluster {
         /// File with the token, or `-` for standard input
         #[arg(default_value = "-")]
         file: PathBuf,
+        /// Replace this host's key without proof that the token is a newer one of its cluster; with another cluster's token, the two clusters merge
+        #[arg(long)]
+        replace_key: bool,
     },
     /// Print the cluster's join token
     #[command(after_help = "Example: ssh h1 overlay cluster token | overlay cluster join")]

@@ -36,14 +36,15 @@ pub(super) fn init(paths: &Paths, args: &ClusterInit) -> anyhow::Result<String> 
 }
 
 /// Stores a join token, after the checks of an agent that starts with it.
-pub(super) fn join(paths: &Paths, file: &Path) -> anyhow::Result<String> {
+pub(super) fn join(paths: &Paths, file: &Path, replace_key: bool) -> anyhow::Result<String> {
     let text = secret::read_token(file)?;
     let token: JoinToken = text.trim().parse()?;
     let lacks_key = || bootstrap::lacks_key(&paths.state_dir, &token);
     let replaces_key = lacks_key();
-    let refusal = "the token is outdated, or belongs to another cluster; print the current one with `overlay cluster token` on another node, or leave this cluster with `overlay uninstall`";
-    anyhow::ensure!(!(replaces_key && super::commands::has_working_key(paths)), refusal);
-    agent::configure(paths, &AgentArgs { join: Some(text), insecure: false })?;
+    let refusal = "the token is outdated, not in use yet, or belongs to another cluster; print the current one with `overlay cluster token` on another node, leave this cluster with `overlay uninstall`, or add --replace-key if this is the current token of the same cluster";
+    anyhow::ensure!(replace_key || !(replaces_key && super::commands::has_working_key(paths)), refusal);
+    let store = if replace_key { bootstrap::replace_key } else { bootstrap::accept };
+    agent::configure_with(paths, &AgentArgs { join: Some(text), insecure: false }, store)?;
     anyhow::ensure!(!lacks_key(), refusal);
     let outcome = if replaces_key {
         "its key has replaced this host's"

@@ -28,7 +28,7 @@ use overlay_model::{
 use overlay_util::{files, tasks::Tasks};
 use tokio::sync::Mutex;
 
-pub(crate) use self::configure::load_config;
+pub(crate) use self::configure::{StoreToken, load_config};
 use super::{
     Capabilities, EndpointSource, Engine, Events, Ipam, Keyring, Launcher, LocalNode, Membership, Started,
     Store, source_failed,

@@ -10,6 +10,7 @@ mod marked;
 mod nat;
 mod plaintext;
 mod policy;
+mod routes;
 mod secrets;
 mod sites;
 mod wire;

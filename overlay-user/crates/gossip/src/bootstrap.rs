@@ -1,7 +1,9 @@
 //! The saved bootstrap state of a host's cluster: the gossip key ring and the seeds.
 
+mod admission;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 use std::{
     collections::BTreeSet,
@@ -10,10 +12,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use overlay_model::paths::state::{GOSSIP, KEYRING, SEEDS};
+use overlay_model::paths::state::{KEYRING, SEEDS};
 use overlay_util::state_file::Loaded;
 use serde::{Deserialize, Serialize};
 
+pub use self::admission::{accept, accept_swarm_token, follow_configured_key, lacks_key, replace_key};
 use crate::transport::{JoinToken, Key, KeyId, KeyRing, RingError, SharedRing, TokenError};
 
 /// Maximum number of saved seeds.
@@ -35,9 +38,9 @@ pub enum BootstrapError {
         /// The ring.
         path: PathBuf,
     },
-    /// The host belongs to a different cluster.
+    /// Nothing shows that a token has a newer key of this host's cluster.
     #[error(
-        "this host belongs to another cluster: {} lacks the token's key; leave that cluster with `overlay uninstall`, or start the agent without this token; after a missed key rotation, run `overlay cluster key install` instead",
+        "this host belongs to another cluster, or the token is outdated: nothing shows that its key succeeds the key in {}; to change clusters, run `overlay uninstall` first, or, if this is the current token of the same cluster, run `overlay cluster join --replace-key`",
         path.display()
     )]
     OtherCluster {
@@ -160,57 +163,6 @@ pub fn init_with_seeds(state_dir: &Path, seeds: Vec<SocketAddr>) -> Result<JoinT
     Ok(token)
 }
 
-/// Joins the cluster of a token. A host that is a member already adds the token's seeds, and catches up with a key rotation.
-pub fn accept(state_dir: &Path, token: &JoinToken) -> Result<(), BootstrapError> {
-    let seeds_are_local = token.seeds().iter().all(|seed| is_local(seed.ip()));
-    let expects_cluster = !state_dir.join(GOSSIP.name).exists();
-    store_token(state_dir, token, Seeds { seeds_are_local, expects_cluster, ..Seeds::default() })
-}
-
-/// Like `accept`, for the token that all hosts of a swarm share, which may list only the first host.
-pub fn accept_swarm_token(state_dir: &Path, token: &JoinToken) -> Result<(), BootstrapError> {
-    store_token(state_dir, token, Seeds::default())
-}
-
-/// Switches to the key of the Docker plugin's `KEY` if that setting has changed. An unchanged one may name a key that a
-/// rotation has removed.
-pub fn follow_configured_key(state_dir: &Path, token: Option<&JoinToken>) -> Result<(), BootstrapError> {
-    let before = load_or_reset(state_dir)?.configured_key;
-    let id = token.map(|token| token.key().id().to_string());
-    if let Some(token) = token
-        && before.is_some()
-        && before != id
-    {
-        let ring = open_ring(state_dir)?;
-        ring.install(token.key().clone())?;
-        ring.use_key(token.key().id())?;
-    }
-    update(state_dir, |seeds| seeds.configured_key = Some(id.or(before).unwrap_or_default()))
-}
-
-/// Whether this host has a key ring without a token's key.
-pub fn lacks_key(state_dir: &Path, token: &JoinToken) -> bool {
-    KeyRing::open(&ring_path(state_dir)).is_ok_and(|ring| ring.key(token.key().id()) != Some(token.key()))
-}
-
-/// Switches to a token's key, unless it is an earlier one.
-fn catch_up(path: PathBuf, token: &JoinToken, saved: &mut Seeds) -> Result<(), BootstrapError> {
-    let (mut ring, key) = (KeyRing::open(&path)?, token.key());
-    if ring.key(key.id()) == Some(key) {
-        if ring.is_next(key.id()) {
-            ring.use_key(key.id())?;
-        }
-    } else if saved.removed_keys.contains(&key.id().to_string()) {
-        tracing::warn!(key = %key.id(), "the token's key was removed in a rotation, and is ignored");
-    } else if token.seeds().iter().any(|seed| saved.seeds.contains(seed)) {
-        saved.removed_keys.extend(ring.list().iter().map(|listed| listed.id.to_string()));
-        ring.replace(key.clone())?;
-    } else {
-        return Err(BootstrapError::OtherCluster { path });
-    }
-    Ok(())
-}
-
 pub(super) fn record_removed_key(state_dir: &Path, id: KeyId) -> Result<(), BootstrapError> {
     update(state_dir, |seeds| _ = seeds.removed_keys.insert(id.to_string()))
 }
@@ -234,21 +186,6 @@ fn update(state_dir: &Path, change: impl FnOnce(&mut Seeds)) -> Result<(), Boots
     let mut after = before.clone();
     change(&mut after);
     if after == before { Ok(()) } else { save(state_dir, &after) }
-}
-
-/// `seeds` is the state of a host that is no member yet.
-fn store_token(state_dir: &Path, token: &JoinToken, mut seeds: Seeds) -> Result<(), BootstrapError> {
-    let path = ring_path(state_dir);
-    if path.exists() {
-        KeyRing::restore(&path);
-        seeds = load_or_reset(state_dir)?;
-        catch_up(path, token, &mut seeds)?;
-    } else {
-        KeyRing::create(&path, token.key().clone())?;
-    }
-    let known = seeds.seeds.clone();
-    seeds.seeds.extend(token.seeds().iter().filter(|seed| !known.contains(seed)));
-    save(state_dir, &seeds)
 }
 
 /// Returns a join token for this host's cluster.

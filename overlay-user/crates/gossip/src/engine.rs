@@ -5,6 +5,7 @@ mod nat;
 mod receive;
 mod recover;
 pub(crate) mod relay;
+mod spawn;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,12 +15,11 @@ use std::{
     time::Duration,
 };
 
-use chitchat::{
-    ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat, transport::Transport,
-};
+use chitchat::{ChitchatHandle, ChitchatId, transport::Transport};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, timeout};
 
+pub(crate) use self::spawn::spawn;
 use super::{
     current::Current,
     host::Host,
@@ -32,12 +32,8 @@ use super::{
     store::Store,
 };
 
-/// Interval of chitchat's own garbage collection and gossip rounds. `Pace` schedules the rounds in between.
-const HOUSEKEEPING: Duration = Duration::from_secs(10);
 /// Timeout for chitchat's shutdown, which blocks requests to this agent.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Lifetime of chitchat's tombstones. A peer that was away for longer gets a full resync.
-const TOMBSTONE_TTL: Duration = Duration::from_mins(10);
 /// How long chitchat remembers an earlier generation or a dead node. It passes one on for half of that, and each node that
 /// starts meanwhile does so again. A long time would therefore keep them all in a cluster whose nodes change often.
 pub(crate) const DEAD_NODE_TTL: Duration = Duration::from_mins(2);
@@ -377,24 +373,4 @@ impl Gossiper {
     pub(super) fn save_error(&self) -> Option<&str> {
         self.fault.as_deref()
     }
-}
-
-async fn spawn(name: &str, generation: u64, listen: &ListenConfig<'_>) -> anyhow::Result<ChitchatHandle> {
-    let config = ChitchatConfig {
-        chitchat_id: ChitchatId::new(name, generation, listen.address),
-        cluster_id: "overlay".to_owned(),
-        gossip_interval: HOUSEKEEPING,
-        listen_addr: listen.address,
-        // `heartbeat` contacts the seeds, and stops when one has left.
-        seed_nodes: Vec::new(),
-        failure_detector_config: FailureDetectorConfig {
-            dead_node_grace_period: DEAD_NODE_TTL,
-            initial_interval: pace::MAX_INTERVAL * 2,
-            ..FailureDetectorConfig::default()
-        },
-        marked_for_deletion_grace_period: TOMBSTONE_TTL,
-        catchup_callback: None,
-        extra_liveness_predicate: None,
-    };
-    spawn_chitchat(config, Vec::new(), listen.transport).await
 }

@@ -18,7 +18,7 @@ use overlay_host::{
         container::Container,
         container_end::{ContainerEnd, Limits},
         device_index,
-        foreign_routes::{ForeignRoute, foreign_routes},
+        foreign_routes::{ForeignRoute, foreign_routes, routed_prefixes},
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink, peer_netns},
         shaping::ifb_name,
@@ -117,6 +117,7 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     async fn add_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>>;
+    fn routed_prefixes(&self) -> io::Result<Vec<IpNet>>;
     fn start_rerouting(&self, subnets: &[IpNet]) -> io::Result<Rerouting>;
 }
 
@@ -307,6 +308,10 @@ impl HostNetwork for Host {
 
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>> {
         foreign_routes()
+    }
+
+    fn routed_prefixes(&self) -> io::Result<Vec<IpNet>> {
+        routed_prefixes()
     }
 
     fn start_rerouting(&self, subnets: &[IpNet]) -> io::Result<Rerouting> {

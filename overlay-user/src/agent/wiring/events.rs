@@ -91,6 +91,7 @@ impl Agent {
     fn routes_changed(&mut self) {
         self.host.clear_route_cache();
         self.underlay.has_new_routes = true;
+        self.unreachable.forget_host_routes();
     }
 
     /// Removes the endpoints whose devices are gone.

@@ -5,10 +5,11 @@ use async_trait::async_trait;
 use super::{Agent, announcements, bypasses, checks, devices, dns, firewall, routes, tables, underlay};
 
 /// All parts. Each comes after those whose results it uses, and the first stale one runs next.
-pub(in crate::agent) const PARTS: [&dyn Part; 12] = [
+pub(in crate::agent) const PARTS: [&dyn Part; 13] = [
     &devices::Devices,
     &underlay::Underlay,
     &dns::DnsDevice,
+    &routes::Unreachable,
     &tables::Tables,
     &devices::Mtus,
     &underlay::Keys,
@@ -20,7 +21,7 @@ pub(in crate::agent) const PARTS: [&dyn Part; 12] = [
     &checks::Checks,
 ];
 /// This many leading parts install the datapath. `overlay upgrade` runs no other.
-pub(super) const DATAPATH_PARTS: usize = 5;
+pub(super) const DATAPATH_PARTS: usize = 6;
 
 /// What has changed. The state has the new values already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The part for the host's routes.
+//! The parts for the host's routes, and for the gateways' unreachable routes.
 
 use async_trait::async_trait;
 use overlay_model::problem::ProblemCode;
@@ -50,5 +50,29 @@ impl Part for Routes {
 
     fn is_behind(&self, agent: &Agent) -> bool {
         agent.health.problem(ProblemCode::HostRoute).is_some()
+    }
+}
+
+/// Keeps the packets for other networks from leaving by egress.
+pub(super) struct Unreachable;
+
+#[async_trait]
+impl Part for Unreachable {
+    fn name(&self) -> &'static str {
+        "the unreachable routes"
+    }
+
+    fn observe(&self, update: Update, _: &mut Agent) -> Due {
+        Due::Now.when(update.changes_state() || update == Update::Netlink)
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        if agent.unreachable.sync(&mut agent.state, &*agent.host) {
+            agent.notify(Update::Node);
+        }
+    }
+
+    fn is_behind(&self, agent: &Agent) -> bool {
+        agent.unreachable.has_failed()
     }
 }

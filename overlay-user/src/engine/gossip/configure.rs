@@ -1,6 +1,6 @@
 //! Merges the join token and the stored seeds into the configuration.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::Path};
 
 use anyhow::bail;
 use overlay_gossip::{
@@ -12,12 +12,16 @@ use overlay_model::{
     paths::Paths,
 };
 
+/// Stores a join token in a state directory.
+pub(crate) type StoreToken = fn(&Path, &JoinToken) -> Result<(), BootstrapError>;
+
 /// Loads the configuration. A host that joins a cluster, or has joined one, needs no configuration file.
 ///
 /// `last_vtep` stands in while the host has no route to a seed, as early in a boot. The agent then waits for that address.
 pub(crate) fn load_config(
     paths: &Paths,
     join: Option<&str>,
+    store: StoreToken,
     insecure: bool,
     last_vtep: Option<IpAddr>,
 ) -> anyhow::Result<Config> {
@@ -54,7 +58,7 @@ pub(crate) fn load_config(
         config.node.vteps = Some(own_address(known)?.into());
     }
     if let Some(token) = &token {
-        bootstrap::accept(&paths.state_dir, token)?;
+        store(&paths.state_dir, token)?;
     }
     Ok(config)
 }

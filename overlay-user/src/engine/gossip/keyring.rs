@@ -7,7 +7,7 @@ use overlay_api::{
 };
 use overlay_gossip::{
     KeyError, Peer,
-    transport::{JoinToken, Key, KeyId, MAX_SEEDS, SharedRing},
+    transport::{JoinToken, KeyId, MAX_SEEDS, SharedRing},
 };
 
 use super::GossipEngine;
@@ -29,14 +29,15 @@ impl Keyring for GossipEngine {
 
     async fn install(&self, install: KeyInstall) -> ApiResult<KeyInstalled> {
         let gossip = &self.gossip;
-        gossip.ring().ok_or(KeyError::NoRing).map_err(refusal)?;
+        let ring = gossip.ring().ok_or(KeyError::NoRing).map_err(refusal)?;
         let key = match install.token {
             Some(token) => {
                 let token: JoinToken =
                     token.parse().map_err(|error| ApiError::invalid(format!("KEY: {error}")))?;
                 token.key().clone()
             }
-            None => Key::generate()
+            None => ring
+                .next_key()
                 .map_err(|error| ApiError::failed(format!("cannot generate a key: {error}")))?,
         };
         let id = key.id();

@@ -54,7 +54,9 @@ fn no_history_violates_a_guarantee() {
 
 #[test]
 fn each_undone_mechanism_violates_a_guarantee() {
-    for undone in [Undone::Relays, Undone::Ids, Undone::Clock].into_iter().take(if is_full() { 3 } else { 1 })
+    for undone in [Undone::Relays, Undone::KeyOrder, Undone::Ids, Undone::Clock]
+        .into_iter()
+        .take(if is_full() { 4 } else { 2 })
     {
         let violation = (0..200).find_map(|seed| run(seed, Some(undone)).err()).expect("a violation");
         println!("{undone:?}: {}", violation.lines().next().unwrap_or_default());

@@ -1,6 +1,10 @@
 //! Gossip keys, and the key ID that each datagram carries unencrypted.
+//!
+//! A secret has 24 random bytes, the ID of its cluster (6 bytes) and a serial number (2 bytes). The first key of a cluster
+//! is random throughout, and each successor copies the cluster ID. Earlier versions take all 32 bytes as random, so their
+//! tokens and key rings carry the order too.
 
-use std::{fmt, io, str::FromStr};
+use std::{cmp::Ordering, fmt, io, str::FromStr};
 
 use rustix::rand::{GetRandomFlags, getrandom};
 
@@ -38,13 +42,39 @@ impl Key {
     /// The length of the secret in bytes.
     pub const LEN: usize = 32;
 
-    /// Generates a random key.
+    /// The offsets of the cluster ID and the serial number in the secret.
+    const CLUSTER_ID: usize = 24;
+    const SERIAL: usize = 30;
+
+    /// Generates a random key, which is the first key of a new cluster.
     ///
     /// # Errors
     ///
     /// Fails if the kernel provides no random bytes.
     pub fn generate() -> io::Result<Self> {
         Ok(Self { id: KeyId(random()?), secret: random()? })
+    }
+
+    /// Generates the next key of the same cluster.
+    pub(super) fn successor(&self) -> io::Result<Self> {
+        let mut next = Self::generate()?;
+        next.secret[Self::CLUSTER_ID..Self::SERIAL].copy_from_slice(self.cluster_id());
+        next.secret[Self::SERIAL..].copy_from_slice(&self.serial().wrapping_add(1).to_be_bytes());
+        Ok(next)
+    }
+
+    /// Compares the serial numbers as RFC 1982 does: the newer key is greater. `None` if the cluster IDs differ.
+    pub(crate) fn order(&self, other: &Self) -> Option<Ordering> {
+        let distance = self.serial().wrapping_sub(other.serial()).cast_signed();
+        (self.cluster_id() == other.cluster_id()).then(|| distance.cmp(&0))
+    }
+
+    fn cluster_id(&self) -> &[u8] {
+        &self.secret[Self::CLUSTER_ID..Self::SERIAL]
+    }
+
+    const fn serial(&self) -> u16 {
+        u16::from_be_bytes([self.secret[Self::SERIAL], self.secret[Self::SERIAL + 1]])
     }
 
     /// A key that was derived or read elsewhere.
@@ -122,6 +152,19 @@ mod tests {
     fn no_secret_is_shown() {
         let key = Key::from_parts(KeyId([1, 2, 3, 4]), [0xab; Key::LEN]);
         assert_eq!(format!("{key:?}"), "Key { id: 01020304, .. }");
+    }
+
+    #[test]
+    fn a_successor_is_newer_even_if_its_serial_number_wraps() -> io::Result<()> {
+        for byte in [0, 0x7f, 0xff] {
+            let first = Key::from_parts(KeyId([0; 4]), [byte; Key::LEN]);
+            let third = first.successor()?.successor()?;
+            assert_eq!(third.order(&first), Some(Ordering::Greater));
+            assert_eq!(first.order(&third), Some(Ordering::Less));
+            assert_eq!(third.order(&Key::generate()?), None);
+            assert_ne!(third.secret[..Key::CLUSTER_ID], first.secret[..Key::CLUSTER_ID]);
+        }
+        Ok(())
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The key ring and its file. All keys decrypt; the one in use also encrypts.
 
 use std::{
+    cmp::Ordering,
     fmt, fs, io,
     path::{Path, PathBuf},
 };
@@ -191,6 +192,17 @@ impl KeyRing {
     /// Replaces all keys with one.
     pub(crate) fn replace(&mut self, key: Key) -> Result<(), RingError> {
         self.change(|ring| (ring.in_use, ring.keys) = (key.id(), vec![key]))
+    }
+
+    /// Generates the successor of the cluster's newest key.
+    pub(super) fn next_key(&self) -> io::Result<Key> {
+        let Some(mut newest) = self.in_use() else { return Key::generate() };
+        for key in &self.keys {
+            if key.order(newest) == Some(Ordering::Greater) {
+                newest = key;
+            }
+        }
+        newest.successor()
     }
 
     /// Whether a key was installed after the one in use.

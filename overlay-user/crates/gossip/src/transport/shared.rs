@@ -1,6 +1,7 @@
 //! A key ring that can be changed while the transport uses it.
 
 use std::{
+    io,
     path::Path,
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
@@ -48,6 +49,11 @@ impl SharedRing {
     /// See `KeyRing::remove`.
     pub fn remove(&self, id: KeyId) -> Result<(), RingError> {
         self.change(|ring| ring.remove(id))
+    }
+
+    /// Generates the next key of this cluster, without installing it.
+    pub fn next_key(&self) -> io::Result<Key> {
+        self.read(KeyRing::next_key)
     }
 
     /// Reads the ring's file again.

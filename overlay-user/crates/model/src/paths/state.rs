@@ -109,6 +109,10 @@ state_files! {
         "The names that each local Compose project has had on any host.",
         "The name of a stopped container on another host may resolve to another project.",
         None;
+    ROUTED, "routed.json", Agent, Unsynced,
+        "The addresses in other networks to which the running containers have had a route.",
+        "Packets for the containers behind a deleted route leave by egress, unless both networks are encrypted.",
+        None;
     RESPONDERS, "responders.json", File, BackedUp,
         "The nodes that have replied to a probe.",
         "A silent node counts as one that has never replied.",

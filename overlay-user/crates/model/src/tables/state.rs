@@ -38,6 +38,7 @@ mod routes;
 #[cfg(test)]
 mod tests;
 mod translation;
+mod unreachable;
 
 pub use self::{
     bind::{BindError, unknown_network},
@@ -47,6 +48,7 @@ pub use self::{
     listeners::Learned,
     nat::Advice,
     routes::EgressFamilies,
+    unreachable::RoutedAddresses,
 };
 #[doc(hidden)]
 pub use crate::deprecated::state::*;
@@ -116,6 +118,8 @@ pub struct State {
     keys: Vec<NodeKey>,
     underlay: Option<Underlay>,
     egress_families: EgressFamilies,
+    /// The destinations that each network must not reach by egress.
+    unreachable: unreachable::Destinations,
     /// The device of the DNS server, while a network needs one.
     dns_device: Option<Ifindex>,
     ports: BTreeMap<EndpointId, HostSide>,
@@ -162,6 +166,7 @@ impl State {
             source_error: None,
             keys: Vec::new(),
             egress_families: EgressFamilies::default(),
+            unreachable: BTreeMap::new(),
             underlay: None,
             dns_device: None,
             ports: BTreeMap::new(),

@@ -281,6 +281,11 @@ impl HostNetwork for FakeHost {
         Ok(Rerouting::default())
     }
 
+    fn routed_prefixes(&self) -> io::Result<Vec<IpNet>> {
+        drop(self.call()?);
+        Ok(Vec::new())
+    }
+
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>> {
         drop(self.call()?);
         Ok(Vec::new())

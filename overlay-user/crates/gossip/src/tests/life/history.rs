@@ -2,6 +2,8 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "each function handles some of the actions")]
 
+mod replacement;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use overlay_common::hash::fnv1a;
@@ -11,7 +13,7 @@ use super::{
     oracle::{Container, Knowledge, Oracle, connected},
     world::{Backup, DAY, EPOCH, SETTLE, Undone, World},
 };
-use crate::{JoinError, membership::machine::collect::MAX_TOMBSTONES};
+use crate::{JoinError, membership::machine::collect::MAX_TOMBSTONES, transport::JoinToken};
 
 const STEPS: usize = 30;
 const MAX_HOSTS: usize = 5;
@@ -42,6 +44,10 @@ enum Action {
         name: bool,
         address: bool,
     },
+    /// The host founds a second cluster, whose token every member gets. Then a new member replaces it.
+    Refound,
+    /// The host gets the tokens from before its own key.
+    OldTokens,
     Leave,
     Forget,
     Clone,
@@ -56,8 +62,12 @@ struct History {
     world: World,
     oracle: Oracle,
     random: u64,
-    /// The hosts that exist. The founder stays, because every token names it.
+    /// The hosts that exist.
     hosts: Vec<usize>,
+    /// The host that prints the tokens and rotates the key: the founder, or a successor.
+    founder: usize,
+    /// The tokens from before each rotation.
+    tokens: Vec<JoinToken>,
     backups: Vec<(usize, Backup, Knowledge)>,
     wrong_clocks: BTreeSet<usize>,
 }
@@ -70,6 +80,8 @@ pub(super) async fn run(seed: u64, undone: Option<Undone>) -> Result<(), String>
         oracle,
         random: seed,
         hosts: vec![0, 1, 2],
+        founder: 0,
+        tokens: Vec::new(),
         backups: Vec::new(),
         wrong_clocks: BTreeSet::new(),
     };
@@ -109,10 +121,12 @@ impl History {
                 Action::Start => !is_running,
                 Action::Heal => !self.world.net.lock().sides.is_empty(),
                 Action::Join | Action::Clone => self.hosts.len() < MAX_HOSTS,
-                Action::Replace { .. } | Action::BackUp => host > 0,
+                Action::Replace { .. } | Action::Refound => self.hosts.len() > 1,
+                Action::BackUp => host != self.founder,
+                Action::OldTokens => !self.tokens.is_empty(),
                 Action::Restore => !self.backups.is_empty(),
-                Action::Leave => is_running && host > 0,
-                Action::RotateKey => is_running && host == 0,
+                Action::Leave => is_running && host != self.founder,
+                Action::RotateKey => is_running && host == self.founder,
                 Action::PowerOff
                 | Action::Reboot
                 | Action::Partition(_)
@@ -143,6 +157,8 @@ impl History {
             (4, Action::Heal),
             (3, Action::Join),
             (2, Action::Replace { name: self.pick(&[false, true]), address: self.pick(&[false, true]) }),
+            (1, Action::Refound),
+            (4, Action::OldTokens),
             (1, Action::Forget),
             (4, self.pick(&[Action::BackUp, Action::Restore])),
             (1, Action::SetClock(self.pick(&[DAY, EPOCH, EPOCH + DAY / 24, EPOCH + 3650 * DAY]))),
@@ -161,8 +177,8 @@ impl History {
         }
         self.world.run(SETTLE / 2).await;
         if self.wrong_clocks.is_empty()
-            && self.world.running().contains(&0)
-            && connected(&self.world, 0).await == self.hosts
+            && self.world.running().contains(&self.founder)
+            && connected(&self.world, self.founder).await == self.hosts
         {
             self.oracle.untimed.clear();
         }
@@ -177,7 +193,7 @@ impl History {
         }
         self.world.run(SETTLE).await;
         self.settle().await?;
-        let group = connected(&self.world, 0).await;
+        let group = connected(&self.world, self.founder).await;
         if group == self.hosts {
             Ok(())
         } else {
@@ -187,7 +203,7 @@ impl History {
 
     /// Gives a host the current token, and starts its agent.
     async fn start(&mut self, host: usize) -> Result<(), String> {
-        self.world.accept(host, &self.world.token(0));
+        self.world.accept(host, &self.world.token(self.founder));
         if self.world.nodes[host].agent.is_some() {
             return Ok(());
         }
@@ -203,7 +219,7 @@ impl History {
     }
 
     fn disturb_clocks(&mut self) {
-        self.oracle.untimed.extend(0..MAX_HOSTS + STEPS);
+        self.oracle.untimed.extend(0..MAX_HOSTS + 2 * STEPS);
     }
 
     async fn add(&mut self, host: usize) -> Result<(), String> {
@@ -229,13 +245,12 @@ impl History {
                 self.world.move_to_side(new, side);
                 self.add(new).await?;
             }
-            Action::Replace { name, address } => {
-                self.power_off(host).await;
-                self.hosts.retain(|other| *other != host);
-                self.world.run(SETTLE).await;
-                let old = &self.world.nodes[host];
-                let new = self.world.install(name.then(|| old.name.clone()), address.then_some(old.ip));
-                self.add(new).await?;
+            Action::Replace { name, address } => self.replace(host, name, address).await?,
+            Action::Refound => self.refound(host).await?,
+            Action::OldTokens => {
+                let own = self.world.token(host);
+                let mut older = self.tokens.iter().take_while(|token| token.key() != own.key());
+                older.try_for_each(|token| self.world.offer(host, token))?;
             }
             Action::Leave => {
                 self.world.agent(host).leave().await;
@@ -278,7 +293,8 @@ impl History {
             return Ok(());
         };
         // Only a peer can tell a host which containers it has started since.
-        let has_peer = self.world.running().contains(&0) && connected(&self.world, 0).await.contains(&host);
+        let has_peer = self.world.running().contains(&self.founder)
+            && connected(&self.world, self.founder).await.contains(&host);
         if has_peer {
             self.world.stop(host).await;
         } else {
@@ -343,7 +359,12 @@ impl History {
                 self.world.run(2 * SETTLE).await;
             }
             Action::Forget => self.forget_unreachable(host).await,
-            Action::RotateKey => drop(self.world.rotate_key(&connected(&self.world, 0).await).await),
+            Action::RotateKey => {
+                self.tokens.push(self.world.token(host));
+                let mut hosts = connected(&self.world, host).await;
+                hosts.sort_by_key(|other| *other != host);
+                drop(self.world.rotate_key(&hosts).await);
+            }
             _ => {}
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::{
     Gossip, JoinError, KeyError, Options, bootstrap,
     engine::DEAD_NODE_TTL,
     membership::liveness::{Alive, VOUCH},
-    transport::{JoinToken, Key},
+    transport::JoinToken,
 };
 
 pub(super) const DAY: Duration = Duration::from_hours(24);
@@ -37,6 +37,8 @@ pub(super) enum Undone {
     Ids,
     Relays,
     Clock,
+    /// A token replaces the key if it shares a seed with the host.
+    KeyOrder,
 }
 
 /// The files of a state directory, by name.
@@ -99,12 +101,29 @@ impl World {
     }
 
     pub(super) fn accept(&self, host: usize, token: &JoinToken) {
-        let dir = &self.nodes[host].dir;
-        // A host that has forgotten the token's seeds needs the remedy in the error.
-        if matches!(bootstrap::accept(dir, token), Err(bootstrap::BootstrapError::OtherCluster { .. })) {
-            bootstrap::open_ring(dir).expect("a ring").install(token.key().clone()).expect("installed");
+        bootstrap::accept(&self.nodes[host].dir, token).expect("the token is accepted");
+    }
+
+    /// Gives a host a token that must not change its key.
+    pub(super) fn offer(&self, host: usize, token: &JoinToken) -> Result<(), String> {
+        let (dir, before) = (&self.nodes[host].dir, self.token(host));
+        let shares_seed =
+            bootstrap::seeds(dir).expect("seeds").iter().any(|seed| token.seeds().contains(seed));
+        let is_trusted = shares_seed && self.undone == Some(Undone::KeyOrder);
+        let _may_be_refused =
+            if is_trusted { bootstrap::replace_key(dir, token) } else { bootstrap::accept(dir, token) };
+        if self.token(host).key() == before.key() {
+            return Ok(());
         }
-        bootstrap::accept(dir, token).expect("the token is accepted");
+        Err(format!("host {host} has adopted an outdated key, or the key of another cluster"))
+    }
+
+    /// Creates a second cluster on a new host, and returns its tokens from before and after a key rotation.
+    pub(super) async fn found_rival(&mut self, host: usize) -> [JoinToken; 2] {
+        let first = bootstrap::init(&self.nodes[host].dir, self.address(host)).expect("a cluster");
+        self.start(host).await.expect("the founder starts");
+        self.rotate_key(&[host]).await.expect("it is alone");
+        [first, self.token(host)]
     }
 
     fn address(&self, host: usize) -> SocketAddr {
@@ -254,7 +273,8 @@ impl World {
 
     /// Replaces the key on some hosts.
     pub(super) async fn rotate_key(&self, hosts: &[usize]) -> Result<(), KeyError> {
-        let (old, new) = (self.token(hosts[0]).key().id(), Key::generate().expect("a key"));
+        let old = self.token(hosts[0]).key().id();
+        let new = self.agent(hosts[0]).ring().expect("a ring").next_key().expect("a key");
         for step in 0..3 {
             for agent in hosts.iter().map(|host| self.agent(*host)) {
                 match step {

@@ -57,6 +57,9 @@ impl State {
         for (_, all) in defaults.into_iter().filter(|(enabled, _)| *enabled) {
             tables.routes.insert((network.vni, all), route);
         }
+        // The gateway finds no neighbour with such an address in the network itself, and rejects the packet.
+        let unreachable = Route { next: None, ..route };
+        tables.routes.extend(self.unreachable_from(network).map(|to| ((network.vni, to), unreachable)));
     }
 }
 
