@@ -20,7 +20,7 @@ use overlay_model::{
 pub(super) use self::{
     connections::{ConnectionCollector, Filter},
     nodes::{direct_routing, nodes},
-    services::services,
+    services::{ambiguous_backends, services},
     tables::dump,
 };
 use super::endpoints::{Binding, Bindings};

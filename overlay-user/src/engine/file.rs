@@ -164,7 +164,9 @@ fn instructions(edit: Edit, cluster: Option<&Cluster>) -> ApiResult<String> {
             let service = published::service_at(cluster, at)?;
             format!("remove port {at} from the `publish` of service {service} in the cluster file")
         }
-        Edit::PutPolicy(create) => {
+        Edit::PutPolicy(mut create) => {
+            // Nodes before 0.5.0 would refuse a file with an open name.
+            create.text.spell_open_names("endpoint:");
             let block = policy_block(&create.name, &create.text);
             let exists = cluster.is_some_and(|cluster| cluster.policies.contains_key(&create.name));
             match (exists, create.replace) {

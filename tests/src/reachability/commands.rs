@@ -162,18 +162,13 @@ impl Round<'_> {
         self.set_backend(next)
     }
 
-    /// Continues after containers have got new endpoints. With another address, a backend must be listed again.
+    /// Continues after containers have got new endpoints. The backend follows its name.
     fn replaced(&mut self, containers: &[Container]) -> Result<()> {
         let backend = self.backend()?;
         self.intent.restricted.retain(|name| {
             *name == backend.name || containers.iter().all(|container| container.name != *name)
         });
-        if self.setup.is_orchestrated() || !containers.contains(&backend) {
-            return self.verify(Situation::Steady);
-        }
-        let unlisted = Intent { backend: None, ..self.intent.clone() };
-        self.verifier.verify(self.setup, &[&self.intent, &unlisted], Situation::Steady)?;
-        self.set_backend(backend)
+        self.verify(Situation::Steady)
     }
 
     fn rename(&mut self, container: Container) -> Result<()> {

@@ -99,11 +99,8 @@ fn miss_a_rotation(restarts: bool) -> Result<()> {
     fleet.wait_for_states(0, &[1], NodeState::AgentDown, TIMEOUT);
     let host = &fleet.lab.hosts[0];
     host.cli("node forget h2")?;
-    let ids = [ok(host, "cluster key list")[0]["id"].take(), ok(host, "cluster key install")["id"].take()];
-    for (verb, id) in [("use", &ids[1]), ("remove", &ids[0])] {
-        host.cli(&format!("cluster key {verb} {}", id.as_str().expect("an ID")))?;
-    }
-    fs::write(&file, host.cli("cluster token")?)?;
+    fs::write(&file, fleet.rotate_key(0)?)?;
+    let id = ok(host, "cluster key list")[0]["id"].take();
     fleet.lab.hosts[1].start_agent()?;
     wait_for("the key is reported", TIMEOUT, || {
         fleet.status(0).problems.iter().any(|problem| problem.code == "wrong_key")
@@ -118,7 +115,7 @@ fn miss_a_rotation(restarts: bool) -> Result<()> {
     wait_reaches(&fleet, "web", "db");
     // Its command line still has the old token.
     fleet.lab.hosts[1].restart_agent()?;
-    assert_eq!(ok(&fleet.lab.hosts[1], "cluster key list")[0]["id"], ids[1]);
+    assert_eq!(ok(&fleet.lab.hosts[1], "cluster key list")[0]["id"], id);
     fs::write(&file, old)?;
     assert_refused(&fleet.lab.hosts[0], &join, "outdated");
     Ok(())

@@ -1,15 +1,13 @@
 //! Edits on both sides of a partition.
 
-use std::process::Command;
-
 use anyhow::Result;
-use overlay_lab::{Host, run, wait_for};
+use overlay_lab::{Host, wait_for};
 use overlay_tests::{
     fleet::{Fleet, v4},
     support::container,
 };
 
-use crate::site::{ROUTED, TIMEOUT, assert_refused, fleet, ok, set_link, wait_reaches};
+use crate::site::{ROUTED, TIMEOUT, assert_refused, fleet, ok, set_link, sh, wait_reaches};
 
 const POLICY: &str = "policy add db --network blue --for endpoint:db --replace --allow-from";
 
@@ -65,11 +63,40 @@ fn the_later_edit_wins_and_the_printed_command_restores_the_other() -> Result<()
     assert!(!container(&fleet.lab, "web").netns.ping(v4(2).into()));
     for command in remedies(&fleet, 1) {
         assert!(later.cli("events")?.contains(&command), "{command}");
-        let script = format!("overlay() {{ \"$0\" \"$@\"; }}; {command}");
-        run(Command::new("sh").args(["-ec", &script]).arg(&later.overlay).envs(later.environment()))?;
+        sh(later, &command)?;
     }
     wait_for("they are restored", TIMEOUT, || settings(earlier) == lost && remedies(&fleet, 0).is_empty());
     wait_reaches(&fleet, "web", "db");
+    Ok(())
+}
+
+#[test]
+fn the_remedy_for_a_service_keeps_its_published_port() -> Result<()> {
+    let fleet = fleet("remedy", &format!("{ROUTED} --host"), &[(0, "web"), (1, "db")]);
+    let [earlier, later] = [0, 1].map(|host| &fleet.lab.hosts[host]);
+    set_link(&fleet, 1, "down");
+    ok(earlier, "service add api --network blue --ip 10.1.0.201 --port 80:81 --port 53/udp --endpoint web");
+    ok(later, "service add api --network blue --ip 10.1.0.202 --port 80 --endpoint db --select label:db");
+    ok(earlier, "service add twin --network blue --ip 10.1.0.203 --label one");
+    ok(later, "service add twin --network blue --ip 10.1.0.204 --label one");
+    let lost = ok(earlier, "service show api");
+    for line in ["publish add 8080:80 api", "publish add 8081:80 twin"] {
+        ok(later, line);
+    }
+    set_link(&fleet, 1, "up");
+    wait_for("both edits are reported", TIMEOUT, || remedies(&fleet, 1).len() == 2);
+    wait_reaches(&fleet, "db", "web");
+    for command in remedies(&fleet, 1) {
+        sh(later, &command)?;
+    }
+    assert_eq!(ok(later, "publish list").as_array().map(Vec::len), Some(2));
+    let restored = ok(later, "service show api");
+    for key in ["/ports", "/selectors", "/tasks/0/ip", "/tasks/1"] {
+        assert_eq!(restored.pointer(key), lost.pointer(key), "{key}");
+    }
+    assert_eq!(restored["vips"][0], "10.1.0.202");
+    assert_eq!(ok(later, "service show 10.1.0.203")["label"], "one");
+    wait_for("the reports end", TIMEOUT, || remedies(&fleet, 0).is_empty());
     Ok(())
 }
 

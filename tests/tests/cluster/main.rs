@@ -4,6 +4,7 @@
 //! Timeouts only detect hangs, and `OVERLAY_TEST_TIMEOUT_SCALE` multiplies them.
 
 mod absence;
+mod backends;
 mod busy;
 mod churn;
 mod conflicts;
@@ -22,6 +23,7 @@ mod manual;
 mod names;
 mod neighbors;
 mod node_ports;
+mod order;
 mod partition;
 mod perf;
 mod ping;
@@ -29,9 +31,11 @@ mod policy;
 mod propagation;
 mod reachability;
 mod rotation;
+mod routes;
 mod secrets;
 mod site;
 mod state_loss;
+mod tokens;
 mod ui;
 mod updates;
 mod upgrade;

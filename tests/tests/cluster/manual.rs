@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_lab::{Netns, over_v4, run, until};
+use overlay_lab::{Netns, over_v4, until};
 use overlay_manual::first_block;
 use overlay_tests::{
     LabBuilder,
@@ -11,7 +11,7 @@ use overlay_tests::{
     support::{BLUE, declare_external, device_mac, start, v4},
 };
 
-use crate::site::TIMEOUT;
+use crate::site::{TIMEOUT, sh};
 
 const PAGES: [&str; 10] = [
     "networks",
@@ -35,12 +35,6 @@ fn shape(output: &str) -> Vec<String> {
     words.map(|word| word.replace(|c: char| c.is_ascii_digit() || c == '.', "")).collect()
 }
 
-fn sh(fleet: &Fleet, host: usize, script: &str) -> Result<String> {
-    let host = &fleet.lab.hosts[host];
-    let script = format!("overlay() {{ {} \"$@\"; }}\n{script}", host.overlay.display());
-    run(host.netns.command("bash").envs(host.environment()).args(["-ec", &script]))
-}
-
 fn run_example(fleet: &Fleet, page: &str) -> Result<()> {
     let mut commands = first_block(page, "sh");
     let mut containers = Vec::new();
@@ -49,7 +43,7 @@ fn run_example(fleet: &Fleet, page: &str) -> Result<()> {
         commands = commands.replace(name, netns.name());
         containers.push(netns);
     }
-    let type_in = |line: &str| sh(fleet, usize::from(line.ends_with("# on h2")), line);
+    let type_in = |line: &str| sh(&fleet.lab.hosts[usize::from(line.ends_with("# on h2"))], line);
     let (steps, last) = commands.trim().rsplit_once('\n').context("it has one line")?;
     steps.lines().try_for_each(|line| type_in(line).map(drop))?;
     until(last, TIMEOUT, || {
@@ -61,7 +55,7 @@ fn run_example(fleet: &Fleet, page: &str) -> Result<()> {
         // Only `--resolv-conf` creates it.
         let _absent = fs::remove_dir_all(Path::new("/etc/netns").join(netns.name()));
     }
-    until("the example is undone", TIMEOUT, || sh(fleet, 0, CLEAN_UP).map(drop))
+    until("the example is undone", TIMEOUT, || sh(&fleet.lab.hosts[0], CLEAN_UP).map(drop))
 }
 
 #[test]

@@ -213,12 +213,41 @@ fn a_policy_for_a_bare_name_protects_the_container_and_a_later_service() {
     ok(host, "service add b --network blue --ip 10.1.0.9 --endpoint c");
     assert_eq!(add()["for"], added["for"], "the same command again");
     assert!(connects(&fleet, "a", 3) && !connects(&fleet, "d", 3) && !connects(&fleet, "d", 2));
+}
 
-    // A stored rule keeps its meaning when a container gets the name.
-    let early = "policy add q --network blue --for late --allow-from none";
-    assert_eq!(ok(host, early)["for"], "late");
-    label(&fleet, 4, r#"{"name":"late"}"#);
-    wait_reaches(&fleet, "a", "d");
-    ok(host, early);
-    assert!(!connects(&fleet, "a", 4));
+#[test]
+fn a_policy_protects_whatever_gets_its_name_later() {
+    let fleet = site("early");
+    let host = &fleet.lab.hosts[1];
+    for Target { number, labels, names, .. } in TARGETS.iter().rev() {
+        for name in names.iter().filter(|name| name.chars().all(|c| c.is_ascii_lowercase() || c == '_')) {
+            let add = format!("policy add p --network blue --for {name} --allow-from none");
+            ok(host, &add);
+            assert!(connects(&fleet, "a", *number), "the control");
+            label(&fleet, *number, labels);
+            assert!(!connects(&fleet, "a", *number), "{name}");
+            ok(host, &add);
+            ok(host, "policy delete p");
+            label(&fleet, *number, r#"{"name":"idle"}"#);
+        }
+    }
+}
+
+#[test]
+fn a_rule_for_a_later_name_denies_all_its_containers_and_allows_only_one_workload() {
+    let fleet = site("later");
+    let host = &fleet.lab.hosts[1];
+    let compose = |project| json!({ "name": format!("{project}-web-1"), "identity": { "compose": format!("{project}/web") } });
+    let status = || host.status().expect("a status").to_string();
+    ok(host, "policy add p --network blue --for b --allow-from web");
+    ok(host, "policy add q --network blue --for a --deny-from web");
+    assert!(status().contains("policy_unmatched"));
+    label(&fleet, 3, &compose("shop").to_string());
+    assert!(connects(&fleet, "c", 2) && !connects(&fleet, "d", 2));
+    assert!(!status().contains("policy_"), "{}", status());
+    wait_reaches(&fleet, "d", "a");
+    label(&fleet, 4, &compose("staging").to_string());
+    assert!(!connects(&fleet, "d", 2));
+    assert!(status().contains("covers shop-web-1, staging-web-1"), "{}", status());
+    assert!(["c", "d"].iter().all(|name| !container(&fleet.lab, name).netns.ping(v4(1).into())));
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use overlay_lab::{Host, wait_for};
+use overlay_lab::{Host, run, wait_for};
 use overlay_tests::{
     fleet::{BLUE, Fleet, v4, v6},
     support::container,
 };
+use overlay_user::api::types::{BackendState, ServiceInfo};
 use serde_json::Value;
 
 /// Timeout for a change to reach the other host.
@@ -19,6 +20,12 @@ pub(crate) const ROUTED: &str = "--subnet 10.1.0.0/16 --subnet fd00:1::/64 --gat
 #[track_caller]
 pub(crate) fn ok(host: &Host, line: &str) -> Value {
     host.query(&line.split(' ').collect::<Vec<_>>()).expect(line)
+}
+
+/// Runs a script, in which `overlay` is a host's CLI.
+pub(crate) fn sh(host: &Host, script: &str) -> anyhow::Result<String> {
+    let script = format!("overlay() {{ {} \"$@\"; }}\n{script}", host.overlay.display());
+    run(host.netns.command("bash").envs(host.environment()).args(["-ec", &script]))
 }
 
 /// Asserts that `overlay LINE` fails with a message that contains `reason`.
@@ -79,4 +86,14 @@ pub(crate) fn wait_healthy(fleet: &Fleet) {
 /// Sets a host's port on the switch up or down.
 pub(crate) fn set_link(fleet: &Fleet, host: usize, state: &str) {
     fleet.lab.underlay.netns.ip(&format!("link set {} {state}", fleet.name(host))).expect(state);
+}
+
+/// Waits until a host has exactly these backends of a service, by their numbers.
+pub(crate) fn wait_backends(fleet: &Fleet, host: usize, service: &str, numbers: &[u8]) {
+    wait_for(&format!("{service} has the backends {numbers:?}"), TIMEOUT, || {
+        fleet.get::<ServiceInfo>(host, &format!("/v1/services/{service}")).is_ok_and(|service| {
+            let present = service.backends.iter().filter(|backend| backend.state != BackendState::Absent);
+            present.map(|backend| backend.ip.clone()).eq(numbers.iter().map(|number| v4(*number).to_string()))
+        })
+    });
 }

@@ -8,24 +8,16 @@ use overlay_tests::{
     fleet::{Fleet, v4},
     support::{container, links},
 };
-use overlay_user::api::types::{BackendState, NetworkInfo, ServiceInfo};
+use overlay_user::api::types::NetworkInfo;
 
-use crate::site::{ROUTED, TIMEOUT, assert_refused, fleet, host_address, ok, wait_healthy, wait_reaches};
+use crate::site::{
+    ROUTED, TIMEOUT, assert_refused, fleet, host_address, ok, wait_backends, wait_healthy, wait_reaches,
+};
 
 const CONTAINERS: [(usize, &str); 4] = [(0, "a"), (1, "b"), (1, "c"), (1, "d")];
 
 fn vip(port: u16) -> SocketAddr {
     ([10, 1, 0, 100], port).into()
-}
-
-/// Waits until the first host has exactly these backends of a service, by their numbers.
-fn wait_backends(fleet: &Fleet, service: &str, numbers: &[u8]) {
-    wait_for(&format!("{service} has the backends {numbers:?}"), TIMEOUT, || {
-        fleet.get::<ServiceInfo>(0, &format!("/v1/services/{service}")).is_ok_and(|service| {
-            let present = service.backends.iter().filter(|backend| backend.state != BackendState::Absent);
-            present.map(|backend| backend.ip.clone()).eq(numbers.iter().map(|number| v4(*number).to_string()))
-        })
-    });
 }
 
 /// Replaces an endpoint of the second host with one that has its address and these arguments.
@@ -65,19 +57,19 @@ fn another_container_with_a_backends_address_gets_no_traffic() {
     fleet.wait_agreed(&[0, 1], 3, TIMEOUT);
     ok(host, &format!("service add early --network blue --ip 10.1.0.101 --endpoint {}", v4(4)));
     fleet.lab.bind(container(&fleet.lab, "d")).expect("bound");
-    wait_backends(&fleet, "early", &[4]);
+    wait_backends(&fleet, 0, "early", &[4]);
     replace(&fleet, "d", " --name other");
-    wait_backends(&fleet, "early", &[]);
+    wait_backends(&fleet, 0, "early", &[]);
 }
 
 fn update_service(fleet: &Fleet) {
     let (host, client) = (&fleet.lab.hosts[1], Client::new(&container(&fleet.lab, "a").netns));
     let (mut old, mut new) = (Listeners::new(&fleet.lab, 80), Listeners::new(&fleet.lab, 81));
     ok(host, "service add web --network blue --ip 10.1.0.100 --port 80 --port 53/UDP --endpoint b");
-    wait_backends(fleet, "web", &[2]);
+    wait_backends(fleet, 0, "web", &[2]);
     let mut open: Vec<_> = (0..8).map(|_| old.open(&client, vip(80)).expect("a connection")).collect();
     ok(host, "service update web --endpoint-add c --endpoint-rm b --port-add 80:81 --port-add 443:81");
-    wait_backends(fleet, "web", &[3]);
+    wait_backends(fleet, 0, "web", &[3]);
     assert_alive(&mut open, "after new backends and targets");
     for port in [80, 443] {
         assert_eq!(new.open(&client, vip(port)).expect("a connection").backend, "c");
@@ -95,7 +87,7 @@ fn update_service(fleet: &Fleet) {
     assert_refused(host, "network update blue --no-gateway", "gateway of network \"blue\" cannot change");
     let updated = ok(host, "service update web --all-ports --endpoint d --ip 10.1.0.100 --ip fd00:1::100");
     assert_eq!((updated["vips"][1].as_str(), updated["ports"].get(0)), (Some("fd00:1::100"), None));
-    wait_backends(fleet, "web", &[4]);
+    wait_backends(fleet, 0, "web", &[4]);
     assert_alive(&mut open, "after a change to all ports");
     assert_eq!(old.open(&client, vip(80)).expect("a connection").backend, "d");
     let printed = run(host.overlay().args(["service", "delete", "web"])).expect("deleted");

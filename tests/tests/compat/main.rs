@@ -5,13 +5,15 @@
 //! return more keys, never fewer.
 //!
 //! To record a release, add it to `Release` and run this tier with `--test-threads=1`, `OVERLAY_BIN` set to its binary and
-//! `OVERLAY_COMPAT_RECORD` set to its commit.
+//! `OVERLAY_COMPAT_RECORD` set to its commit. `cargo xtask exports COMMIT` records its Rust items.
 
 mod api;
 mod chart;
 mod commands;
+mod defaults;
 mod dns;
 mod frontends;
+mod identity;
 mod mixed;
 mod nat;
 mod policies;

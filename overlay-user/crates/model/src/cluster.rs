@@ -64,7 +64,8 @@ pub use self::{
     routing::Routing,
     service::{
         BackendIdentity, Backends, Frontend, InvalidPort, InvalidServiceId, MAX_BACKENDS, MAX_PORTS,
-        MAX_SELECTORS, Protocol, Service, ServiceEdit, ServiceId, ServicePort, UNHEALTHY_LABEL, vip_mac,
+        MAX_SELECTORS, NamedBackends, NamedEdit, Protocol, Service, ServiceEdit, ServiceId, ServicePort,
+        UNHEALTHY_LABEL, vip_mac,
     },
     snippet::{endpoint_block, network_block, policy_block, publish_line, routes_line, service_block},
     source::SourceError,

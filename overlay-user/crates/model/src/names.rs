@@ -66,12 +66,17 @@ pub fn resolve<'a, T: Named>(objects: impl IntoIterator<Item = &'a T>, text: &st
             return Some(Kind::Id);
         }
         let names = object.names();
-        names.exact_kind(text).or_else(|| names.has_in_dns(&lowercase).then_some(Kind::Dns))
+        names.exact_kind(text).or_else(|| names.in_dns(&lowercase).map(|_| Kind::Dns))
     };
     let matches: Vec<_> = objects.into_iter().filter_map(|object| Some((kind_of(object)?, object))).collect();
     let kind = matches.iter().map(|(kind, _)| *kind).min();
     let all = matches.into_iter().filter(|(own, _)| Some(*own) == kind).map(|(_, object)| object).collect();
     Found { kind, all }
+}
+
+/// Whether an object has a name of any kind.
+pub fn has(object: &impl Named, text: &str) -> bool {
+    resolve([object], text).kind.is_some()
 }
 
 impl<'a, T: Named> Found<'a, T> {
@@ -111,7 +116,8 @@ impl Names<'_> {
         }
     }
 
-    fn has_in_dns(&self, lowercase: &str) -> bool {
+    /// The own name or alias that DNS finds for a name in lower case.
+    pub(crate) fn in_dns(&self, lowercase: &str) -> Option<&str> {
         let relative =
             lowercase.strip_suffix(DOMAIN).and_then(|rest| rest.strip_suffix('.')).unwrap_or(lowercase);
         let in_network =
@@ -120,7 +126,7 @@ impl Names<'_> {
             name.eq_ignore_ascii_case(lowercase)
                 || in_network.is_some_and(|(bare, _)| name.eq_ignore_ascii_case(bare))
         };
-        self.aliases.iter().map(String::as_str).chain(self.name).any(is_it)
+        self.aliases.iter().map(String::as_str).chain(self.name).rfind(|name| is_it(name))
     }
 }
 

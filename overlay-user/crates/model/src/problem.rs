@@ -48,16 +48,16 @@ impl Problem {
     }
 }
 
-/// Defines `ProblemCode` from one list, so that no code lacks a severity, a cause or a remedy.
+/// Defines an enum of codes from one list, so that no code lacks a severity, a cause or a remedy.
 macro_rules! problem_codes {
-    ($($variant:ident, $code:literal, $severity:ident, $cause:literal, $remedy:literal;)+) => {
-        /// A kind of problem.
+    ($(#[$meta:meta])* enum $name:ident: $($variant:ident, $code:literal, $severity:ident, $cause:literal, $remedy:literal;)+) => {
+        $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum ProblemCode {
+        pub enum $name {
             $(#[doc = $cause] $variant,)+
         }
 
-        impl ProblemCode {
+        impl $name {
             /// Every code, in the order of the manual.
             pub const ALL: [Self; [$($code),+].len()] = [$(Self::$variant),+];
 
@@ -96,7 +96,10 @@ macro_rules! problem_codes {
 mod codes;
 mod setup;
 
-pub use self::{codes::ProblemCode, setup::Setup};
+pub use self::{
+    codes::{ExtendedCode, ProblemCode},
+    setup::Setup,
+};
 
 impl ProblemCode {
     /// A descriptive name, for the released codes that are not self-explanatory.
@@ -126,8 +129,11 @@ mod tests {
     #[test]
     fn codes_and_aliases_are_unique() {
         let codes = ProblemCode::ALL.map(ProblemCode::as_str);
-        let names: Vec<_> =
-            codes.into_iter().chain(ProblemCode::ALL.iter().filter_map(|code| code.alias())).collect();
+        let names: Vec<_> = codes
+            .into_iter()
+            .chain(ExtendedCode::ALL.map(ExtendedCode::as_str))
+            .chain(ProblemCode::ALL.iter().filter_map(|code| code.alias()))
+            .collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
     }
 
@@ -138,7 +144,16 @@ mod tests {
             let (severity, cause, remedy) = (code.severity().as_str(), code.cause(), code.remedy());
             format!("| `{}`{alias} | {severity} | {cause} | {remedy} |\n", code.as_str())
         };
-        let rows: String = ProblemCode::ALL.into_iter().map(row).collect();
+        let extended = ExtendedCode::ALL.map(|code| {
+            format!(
+                "| `{}` | {} | {} | {} |\n",
+                code.as_str(),
+                code.severity().as_str(),
+                code.cause(),
+                code.remedy()
+            )
+        });
+        let rows: String = ProblemCode::ALL.into_iter().map(row).chain(extended).collect();
         let table = format!("| code | severity | cause | remedy |\n|---|---|---|---|\n{rows}");
         overlay_manual::check_generated("docs/troubleshooting.md", "problem-codes", &table);
     }

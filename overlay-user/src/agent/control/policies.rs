@@ -87,13 +87,14 @@ impl Handle {
         }
         check_name(&create.name, false).map_err(ApiError::invalid)?;
         let policy = create.text.parse(create.stack.as_deref()).map_err(EditError::Policy)?;
-        // The same command may have run before its containers existed.
-        create.replace |= self.policies().await?.iter().any(|stored| {
-            (&stored.name, &stored.text, &stored.stack) == (&create.name, &create.text, &create.stack)
-        });
+        let stored = self.policies().await?.into_iter().find(|stored| stored.name == create.name);
+        let stored = stored.unwrap_or_default();
+        // An earlier version may have stored the same command before its containers existed.
+        create.replace |= (&stored.text, &stored.stack) == (&create.text, &create.stack);
         let agent = self.agent.lock().await;
         if create.stack.is_none() {
-            agent.state.name_containers(&create.name, &mut create.text).map_err(ApiError::conflict)?;
+            let named = agent.state.name_containers_like(&create.name, &stored.text, &mut create.text);
+            named.map_err(ApiError::conflict)?;
         }
         agent.state.network(&policy.network).map_or(Ok(()), |network| check_egress(&policy, network))
     }

@@ -5,10 +5,11 @@ use std::{
     net::IpAddr,
 };
 
-use overlay_api::types::{BackendInfo, BackendState, PortInfo, ServiceInfo};
+use overlay_api::types::{BackendInfo, BackendState, PortInfo, Problem, ServiceInfo};
 use overlay_model::{
-    cluster::{Cluster, Endpoint, EndpointId, Frontend, Service, ServiceId, ServicePort},
+    cluster::{Cluster, Endpoint, EndpointId, Frontend, NamedBackends, Service, ServiceId, ServicePort},
     datapath::Flows,
+    problem::ExtendedCode,
     tables::state::State,
 };
 
@@ -32,6 +33,16 @@ pub(in crate::agent) fn services(
     let mut all: Vec<ServiceInfo> = all.collect();
     all.sort_unstable_by(|one, other| one.id.cmp(&other.id));
     all
+}
+
+/// A note for each name of a backend that several containers have.
+pub(in crate::agent) fn ambiguous_backends(state: &State) -> Vec<Problem> {
+    let Some(cluster) = state.cluster() else { return Vec::new() };
+    let named = NamedBackends::of(&cluster.services).found_in(cluster);
+    let code = ExtendedCode::AmbiguousBackend;
+    let note =
+        |message| Problem { code: code.as_str().into(), alias: None, message, fix: code.remedy().into() };
+    cluster.services.iter().flat_map(|(id, service)| named.ambiguities(id, service)).map(note).collect()
 }
 
 fn info(

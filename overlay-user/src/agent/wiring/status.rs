@@ -70,6 +70,7 @@ impl Agent {
                 .filter(|note| as_problem(note).is_none())
                 .cloned()
                 .chain(own_notes)
+                .chain(report::ambiguous_backends(state))
                 .collect(),
             programs: programs
                 .into_iter()

@@ -69,7 +69,7 @@ impl Store for GossipEngine {
                 let id = request::parse_service_id(&id)?;
                 let edit =
                     gossip.with_cluster(|cluster| request::service_edit(cluster, &id, &update)).await?;
-                gossip.change(|machine| machine.update_service(&id, &edit)).await?;
+                gossip.change(|machine| machine.update_named_service(&id, edit)).await?;
             }
             Edit::DeleteService(id) => {
                 let id = request::parse_service_id(&id)?;

@@ -1,13 +1,16 @@
 //! Parses a service from an API request.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_api::{
     server::{ApiError, ApiResult},
     types::{PortInfo, ServiceCreate, ServicePut, ServiceUpdate},
 };
 use overlay_model::{
-    cluster::{Cluster, EndpointId, Service, ServiceEdit, ServiceId, ServicePort, policy::Selector},
+    cluster::{
+        BackendIdentity, Cluster, EndpointId, NamedEdit, Service, ServiceEdit, ServiceId, ServicePort,
+        policy::Selector,
+    },
     names,
 };
 use overlay_util::words::quoted;
@@ -30,8 +33,9 @@ pub(crate) fn parse_service_id(id: &str) -> ApiResult<ServiceId> {
 /// Parses a new service.
 pub(crate) fn new_service(cluster: &Cluster, create: ServiceCreate) -> ApiResult<Service> {
     let ServiceCreate { network, vips, ports, endpoints, label, selectors, managed, .. } = create;
+    let identities = named_backends(cluster, &network, &endpoints);
     let listed = service(cluster, &network, &ServicePut { rev: 0, vips, ports, endpoints, label })?;
-    Ok(Service { selectors: parse_selectors(&selectors)?, managed, ..listed })
+    Ok(Service { selectors: parse_selectors(&selectors)?, managed, identities, ..listed })
 }
 
 /// The update that gives an existing service the settings of a new one. Without VIPs in the request, it keeps its own.
@@ -77,7 +81,7 @@ pub(crate) fn service_edit(
     cluster: &Cluster,
     id: &ServiceId,
     update: &ServiceUpdate,
-) -> ApiResult<ServiceEdit> {
+) -> ApiResult<NamedEdit> {
     let network = id.network();
     if update.network.as_ref().is_some_and(|other| other != network) {
         return Err(ApiError::conflict(format!(
@@ -102,7 +106,7 @@ pub(crate) fn service_edit(
             endpoint.map_or_else(|| ip.into_iter().collect(), |(_, endpoint)| endpoint.ips.clone()),
         )
     };
-    Ok(ServiceEdit {
+    let edit = ServiceEdit {
         vips: update.vips.as_ref().map(|texts| texts.iter().map(|text| vip(text)).collect()).transpose()?,
         ports: update.ports.as_deref().map(ports).transpose()?,
         remove_ports: ports(&update.remove_ports)?,
@@ -112,7 +116,22 @@ pub(crate) fn service_edit(
         add_endpoints: backends(&update.add_endpoints)?,
         label: update.label.clone(),
         selectors: update.selectors.clone(),
-    })
+    };
+    let given = update.endpoints.iter().flatten().chain(&update.add_endpoints);
+    Ok(NamedEdit::new(edit, named_backends(cluster, network, given)))
+}
+
+/// The backends that are given by name, by their current addresses.
+fn named_backends<'t>(
+    cluster: &Cluster,
+    network: &str,
+    texts: impl IntoIterator<Item = &'t String>,
+) -> BTreeMap<IpAddr, BackendIdentity> {
+    let named = |text: &String| {
+        let ip = backend(cluster, network, text).ok()?;
+        Some((ip, BackendIdentity::following(cluster.endpoint_at(network, ip)?.1, text)?))
+    };
+    texts.into_iter().filter_map(named).collect()
 }
 
 fn vip(text: &str) -> ApiResult<IpAddr> {

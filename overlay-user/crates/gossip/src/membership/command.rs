@@ -1,9 +1,12 @@
 //! The shell commands that give an object the content of a lost edit. `None` as content means that it is deleted.
 
+mod service;
+
 use std::fmt::{Display, Write as _};
 
-use overlay_model::cluster::{NodePort, Service, ServiceId, policy::PolicyText};
+use overlay_model::cluster::{NodePort, policy::PolicyText};
 
+pub(super) use self::service::{service, with_settings};
 use super::record::{Definition, Forward};
 
 /// `None` if no flag differs.
@@ -59,29 +62,6 @@ pub(super) fn network(
             let flags = changed(current);
             (!flags.is_empty()).then(|| format!("overlay network update {name}{flags}"))
         }
-    }
-}
-
-/// `None` if no flag differs.
-pub(super) fn service(id: &ServiceId, wanted: Option<&Service>, current: Option<&Service>) -> Option<String> {
-    let delete = format!("overlay service delete {id}");
-    let Some(wanted) = wanted else { return Some(delete) };
-    let add = |service: &Service| {
-        let settings = [
-            flags("ip", &service.vips),
-            flags("port", &service.ports),
-            flags("endpoint", &service.endpoints),
-            flags("label", &service.label),
-            flags("select", &service.selectors),
-        ];
-        format!("overlay service add {} --network {}{} --replace", id.name(), id.network(), settings.concat())
-    };
-    match current {
-        Some(current) if add(current) == add(wanted) => None,
-        Some(current) if current.vips.iter().any(|vip| !wanted.vips.contains(vip)) => {
-            Some(format!("{delete} && {}", add(wanted)))
-        }
-        Some(_) | None => Some(add(wanted)),
     }
 }
 

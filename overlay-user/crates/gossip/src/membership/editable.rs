@@ -5,6 +5,7 @@ use overlay_model::cluster::{NodePort, Route, ServiceId};
 use super::{
     command,
     index::Index,
+    known::Known,
     record::{
         MAX_POLICY_BYTES, NetworkRecord, PolicyRecord, PublishedRecord, RevocationRecord, RouteRecord,
         ServiceRecord, Stamp, is_managed,
@@ -28,7 +29,12 @@ pub(super) trait Editable: Replicated {
 
     /// The command that replaces the object's current content with this record's. `None` if they are the same, or an
     /// orchestrator owns the object.
-    fn command(&self, id: &Self::Id, current: Option<&Self::Value>) -> Option<String>;
+    fn command(&self, id: &Self::Id, current: Option<&Self::Value>, known: &Known) -> Option<String>;
+
+    /// This record with the `current` value of each setting that is not lost.
+    fn with_lost_settings(&self, _current: &Self::Value, _is_lost: &dyn Fn(&str) -> bool) -> Self {
+        self.clone()
+    }
 
     /// Whether the record is an update that its node merges with a concurrent one.
     fn is_update(&self) -> bool {
@@ -58,7 +64,7 @@ impl Editable for NetworkRecord {
         self.network.iter().map(|network| (name.as_str(), network.vni)).collect()
     }
 
-    fn command(&self, name: &String, current: Option<&Self::Value>) -> Option<String> {
+    fn command(&self, name: &String, current: Option<&Self::Value>, _: &Known) -> Option<String> {
         // Only the networks of a swarm have labels.
         self.value().or(current).filter(|network| network.label.is_none())?;
         command::network(name, self.value(), current)
@@ -86,9 +92,21 @@ impl Editable for ServiceRecord {
         self.service.iter().map(|service| (id.network(), service.vni)).collect()
     }
 
-    fn command(&self, id: &ServiceId, current: Option<&Self::Value>) -> Option<String> {
+    fn command(&self, id: &ServiceId, current: Option<&Self::Value>, known: &Known) -> Option<String> {
         let [wanted, current] = [self.value(), current].map(|stored| stored.map(|stored| &stored.service));
-        if self.rev > 0 || wanted.or(current)?.managed { None } else { command::service(id, wanted, current) }
+        if self.rev > 0 || wanted.or(current)?.managed {
+            None
+        } else {
+            command::service(id, wanted, current, known)
+        }
+    }
+
+    fn with_lost_settings(&self, current: &Self::Value, is_lost: &dyn Fn(&str) -> bool) -> Self {
+        let mut record = self.clone();
+        if let Some(own) = &mut record.service {
+            own.service = command::with_settings(&current.service, &own.service, is_lost);
+        }
+        record
     }
 
     fn is_update(&self) -> bool {
@@ -113,7 +131,7 @@ impl Editable for RouteRecord {
         route.names().into_iter().zip(self.vnis.into_iter().flatten()).collect()
     }
 
-    fn command(&self, route: &Route, current: Option<&Self::Value>) -> Option<String> {
+    fn command(&self, route: &Route, current: Option<&Self::Value>, _: &Known) -> Option<String> {
         let verb = if self.vnis.is_some() { "add" } else { "delete" };
         (self.vnis.is_some() != current.is_some())
             .then(|| format!("overlay route {verb} {}", route.names().join(" ")))
@@ -137,7 +155,7 @@ impl Editable for PublishedRecord {
         self.to.iter().map(|to| (to.service.network(), to.vni)).collect()
     }
 
-    fn command(&self, at: &NodePort, current: Option<&Self::Value>) -> Option<String> {
+    fn command(&self, at: &NodePort, current: Option<&Self::Value>, _: &Known) -> Option<String> {
         (self.value() != current && !self.value().or(current)?.managed)
             .then(|| command::port(*at, self.value(), current.is_some()))
     }
@@ -165,7 +183,7 @@ impl Editable for PolicyRecord {
         self.policy.iter().map(|policy| (policy.text.network.as_str(), policy.vni)).collect()
     }
 
-    fn command(&self, name: &String, current: Option<&Self::Value>) -> Option<String> {
+    fn command(&self, name: &String, current: Option<&Self::Value>, _: &Known) -> Option<String> {
         (self.value() != current && !is_managed(name))
             .then(|| command::policy(name, self.value().map(|stored| &stored.text)))
     }
@@ -192,7 +210,7 @@ impl Editable for RevocationRecord {
         Vec::new()
     }
 
-    fn command(&self, node: &String, current: Option<&()>) -> Option<String> {
+    fn command(&self, node: &String, current: Option<&()>, _: &Known) -> Option<String> {
         let verb = if self.revoked { "revoke" } else { "restore" };
         (self.value() != current).then(|| format!("overlay key {verb} {node}"))
     }

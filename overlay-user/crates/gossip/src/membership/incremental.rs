@@ -1,8 +1,11 @@
 //! Incremental updates of the view, at a cost proportional to the change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_model::cluster::{Endpoint, EndpointChanges, EndpointId, ServiceChanges};
+use overlay_model::{
+    cluster::{Endpoint, EndpointChanges, EndpointId, NamedBackends, ServiceChanges},
+    names,
+};
 
 use super::{
     index::Touched,
@@ -29,6 +32,8 @@ pub struct TrackedView {
     visible: Option<Vec<String>>,
     /// Whether more endpoints were published than the limit allows.
     is_full: bool,
+    /// The open names of the policies.
+    open_names: BTreeSet<String>,
 }
 
 impl TrackedView {
@@ -67,18 +72,24 @@ impl TrackedView {
             } else {
                 ServiceChanges::new()
             };
-            return ViewUpdate::Some(changes, services);
+            if !services.keys().any(|id| self.open_names.contains(id.name())) {
+                return ViewUpdate::Some(changes, services);
+            }
         }
         self.visible = Some(names().map(str::to_owned).collect());
         self.view = resolve::view(known, visible, limits);
+        self.open_names = resolve::open_names(known);
         ViewUpdate::All
     }
 
-    /// Whether the policy of some container's labels changes.
+    /// Whether the policy of some container's labels changes, or a container with an open name does.
     fn changes_policies(&self, resolved: &Resolved) -> bool {
+        let has_open_name =
+            |endpoint: &Endpoint| self.open_names.iter().any(|name| names::has(endpoint, name));
         resolved.endpoints.iter().any(|(id, after)| {
-            self.view.cluster.endpoints.get(id).and_then(Endpoint::label_policy)
-                != after.as_ref().and_then(Endpoint::label_policy)
+            let (before, after) = (self.view.cluster.endpoints.get(id), after.as_ref());
+            before.and_then(Endpoint::label_policy) != after.and_then(Endpoint::label_policy)
+                || before != after && before.into_iter().chain(after).any(has_open_name)
         })
     }
 
@@ -98,9 +109,11 @@ impl TrackedView {
         let all = &mut self.view.cluster.endpoints;
         endpoints.retain(|id, endpoint| all.get(id) != endpoint.as_ref());
         let before = endpoints.keys().filter_map(|id| all.get(id));
+        let named =
+            NamedBackends::of(known.index().services.live().map(|(id, stored)| (id, &stored.service)));
         let affects_services = before
             .chain(endpoints.values().flatten())
-            .any(|endpoint| resolve::collides_with_vip(known, endpoint));
+            .any(|endpoint| resolve::collides_with_vip(known, endpoint) || named.concerns(endpoint));
         apply(&endpoints, all);
         (endpoints, affects_services)
     }

@@ -30,7 +30,7 @@ pub use self::view::{Conflict, ConflictReason, View, Visible};
 pub(super) use self::{
     endpoints::{Resolved, resolve_subset},
     nodes::{NodeSummary, dead_nodes, nodes},
-    policies::{displaced, guarded, of_network},
+    policies::{displaced, guarded, of_network, open_names},
     services::{collides_with_vip, services},
 };
 
@@ -71,9 +71,10 @@ pub fn view(known: &Known, visible: &Visible<'_>, limits: Limits) -> View {
     view.conflicts.extend(route_conflicts.into_iter().chain(port_conflicts));
     view.cluster.nodes = nodes(known, visible).map(|node| (node.name.to_owned(), node.to_node())).collect();
     endpoints::all(visible, limits, &mut view);
+    services(known, limits, &mut view);
     policies::all(known, &mut view);
     view.cluster.dead_nodes = dead_nodes(known, visible, &view.cluster);
-    services(known, limits, &mut view);
+    view.conflicts.sort_unstable();
     view
 }
 

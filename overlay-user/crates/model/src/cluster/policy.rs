@@ -4,6 +4,7 @@
 //! else is denied if one of them has a list of allows, and is otherwise allowed.
 
 mod file;
+mod open_names;
 mod selector;
 mod syntax;
 #[cfg(test)]
@@ -16,7 +17,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::file::read_all;
+pub(crate) use self::open_names::{Holders, OPEN};
 pub use self::{
+    open_names::NameIndex,
     selector::{
         Labels, Pod, PodSelector, RECOVERED_LABEL, Requirement, STARTING_LABEL, Selector, stack_label,
     },

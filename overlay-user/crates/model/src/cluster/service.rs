@@ -2,6 +2,7 @@
 
 mod edit;
 mod identity;
+mod named;
 mod port;
 mod read;
 
@@ -21,7 +22,12 @@ use super::{Cluster, Endpoint, EndpointId, check_name, derived_mac, policy::Sele
 
 pub(crate) use self::port::find_duplicate;
 pub(super) use self::read::read_all;
-pub use self::{edit::ServiceEdit, identity::BackendIdentity, port::InvalidPort};
+pub use self::{
+    edit::{NamedEdit, ServiceEdit},
+    identity::BackendIdentity,
+    named::NamedBackends,
+    port::InvalidPort,
+};
 
 /// Maximum number of ports per service.
 pub const MAX_PORTS: usize = 64;

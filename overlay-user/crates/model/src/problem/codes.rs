@@ -3,6 +3,9 @@
 use super::Severity;
 
 problem_codes! {
+    /// A kind of problem.
+    enum ProblemCode:
+
     // The node and its cluster.
     SourceFailed, "source_failed", Degraded,
         "the cluster file is invalid, or the Kubernetes API server cannot be read",
@@ -198,7 +201,7 @@ problem_codes! {
         "run `overlay uninstall` here and where the token was made; then run `overlay cluster init --seed ADDRESS` there, with an address that all hosts reach";
     WrongKey, "wrong_key", Degraded,
         "a seed, or a current or former member, sends gossip with a key that this node does not have",
-        "on the host with the outdated key, run `overlay cluster join` with the output of `overlay cluster token` on another node, or `overlay cluster key install` with that token and then `overlay cluster key use`";
+        "on the host with the outdated key, run `overlay cluster join` with the output of `overlay cluster token` on another node; if the cluster was created again, run `overlay uninstall` there first";
     NameTaken, "name_taken", Degraded,
         "two nodes have the same name",
         "give one of them another node.name, and restart its agent";
@@ -339,4 +342,14 @@ problem_codes! {
     MacChanged, "mac_changed", Degraded,
         "a container or the `tuning` CNI plugin has changed an interface's MAC address, so its frames are dropped",
         "undo that, and request the address when the container is attached: with --mac, --mac-address, or the capability `mac` of overlay-cni";
+}
+
+problem_codes! {
+    /// A kind of problem that was added after 0.4.0. `ProblemCode` is released and exhaustive, so it gains no variant.
+    #[non_exhaustive]
+    enum ExtendedCode:
+
+    AmbiguousBackend, "ambiguous_backend", Note,
+        "several containers have a name that a service was given with `--endpoint`, and only the oldest is a backend",
+        "remove or rename the other containers; to use them all, give the service --select instead";
 }

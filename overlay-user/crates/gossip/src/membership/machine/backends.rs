@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use overlay_model::cluster::{BackendIdentity, ServiceId};
+use overlay_model::cluster::{BackendIdentity, NamedBackends, ServiceId};
 
 use super::Machine;
 use crate::membership::{
@@ -45,6 +45,33 @@ impl Machine {
         let mut record = record.clone();
         record.service.as_mut()?.service.identities.extend(found);
         record.fits().then_some(record)
+    }
+
+    /// Replaces the current addresses of the backends to remove with the addresses at which the stored service lists them.
+    pub(super) fn use_listed_addresses(&self, id: &ServiceId, removals: &mut [(String, Vec<IpAddr>)]) {
+        let Some(service) = self.known.index().services.get(id).map(|stored| &stored.service) else { return };
+        if removals.is_empty() || !service.identities.values().any(|backend| backend.follows_name()) {
+            return;
+        }
+        let cluster = self.view().cluster;
+        let named = NamedBackends::of([(id, service)]).found_in(&cluster);
+        let effective = named.locate(id, service);
+        let current = |listed: IpAddr| {
+            let backend = service.identities.get(&listed).filter(|backend| backend.follows_name());
+            let shown = effective.identities.iter().find(|(_, other)| Some(*other) == backend);
+            named.address(id, service, listed).or(shown.map(|(ip, _)| *ip)).unwrap_or(listed)
+        };
+        for (_, ips) in removals {
+            *ips =
+                service.endpoints.iter().copied().filter(|listed| ips.contains(&current(*listed))).collect();
+        }
+    }
+
+    /// Whether a service of a network follows a container that had this name when it was listed.
+    pub(super) fn is_followed(&self, network: &str, name: &str) -> bool {
+        let services = self.services().filter(|(id, _)| id.network() == network);
+        let mut backends = services.flat_map(|(_, service)| service.identities.values());
+        backends.any(|backend| backend.follows_name() && backend.is(0, Some(name)))
     }
 
     /// The node and identity of the latest endpoint to claim an address.

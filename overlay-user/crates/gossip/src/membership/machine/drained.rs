@@ -12,7 +12,7 @@ use super::Machine;
 use crate::membership::record::{Key, Record};
 
 impl Machine {
-    /// Updates `EndpointRecord::backend_of` and `former_names`. Only what a policy names is listed.
+    /// Updates `EndpointRecord::backend_of` and `former_names`. They list only what a policy names or a service follows.
     pub(super) fn record_backends(&mut self) {
         let version = self.known.index().version();
         let is_outdated = self.named.0 != version;
@@ -38,7 +38,9 @@ impl Machine {
             let former = record.backend_of.iter().map(String::as_str).filter(|name| is_named(name));
             let services: BTreeSet<&str> = current.map(|(of, _)| of.name()).chain(former).collect();
             let mut names = record.former_names.clone();
-            names.retain(|name| named.contains(&Selector::Endpoint(name.clone())));
+            names.retain(|name| {
+                named.contains(&Selector::Endpoint(name.clone())) || self.is_followed(id.network(), name)
+            });
             (!services.iter().eq(&record.backend_of) || names != record.former_names)
                 .then(|| (id.clone(), services.into_iter().map(str::to_owned).collect(), names))
         };

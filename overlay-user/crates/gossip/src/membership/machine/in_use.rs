@@ -86,7 +86,9 @@ impl Machine {
         self.amend_lineages(first, |lineage| lineage.is_undo = true);
         for (name, NetworkRecord { stamp, .. }) in deleted {
             let Some(restored) = in_use.networks.get(&name) else { continue };
-            if let Some(command) = restored.deleted(stamp.clone()).command(&name, restored.value()) {
+            if let Some(command) =
+                restored.deleted(stamp.clone()).command(&name, restored.value(), &self.known)
+            {
                 self.report(Key::Network(name), stamp, Cause::InUse(self.name.clone()), command);
             }
         }
@@ -121,7 +123,7 @@ impl Machine {
             |stamp| NetworkRecord { stamp, network: kept.network.clone(), history: latest.history.clone() };
         if is_needed
             && self.claim(name, restored).is_ok()
-            && let Some(command) = latest.command(name, kept.value())
+            && let Some(command) = latest.command(name, kept.value(), &self.known)
         {
             self.report(Key::Network(name.clone()), latest.stamp, Cause::InUse(self.name.clone()), command);
         }

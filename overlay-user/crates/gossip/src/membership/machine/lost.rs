@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use super::{Machine, clock::counts};
+use super::{
+    Machine,
+    clock::counts,
+    replay::{MAX_SETTINGS, overlap},
+};
 use crate::membership::{
     editable::Editable,
     known::RecordSet,
@@ -50,6 +54,19 @@ fn earlier_updates<'l>(own: &'l Lineage, winner: &Lineage) -> Vec<(&'l Stamp, Op
         }
     }
     first_of_run.into_values().collect()
+}
+
+/// Whether only the winner has updated a setting since the two records diverged.
+fn is_winners(setting: &str, own: &Lineage, winner: &Lineage) -> bool {
+    let has_updated = |side: &Lineage, other: &Lineage| {
+        let mut updates = side.settings.iter().filter(|(name, _)| overlap(name, setting));
+        updates.any(|(_, stamp)| {
+            let author = side.knew.run_of(stamp).map(|run| History::author(&stamp.node, run));
+            author.is_none_or(|author| other.knew.may_lack(&author, stamp.count))
+        })
+    };
+    // A full lineage may have evicted the update.
+    own.settings.len() < MAX_SETTINGS && has_updated(winner, own) && !has_updated(own, winner)
 }
 
 impl Machine {
@@ -123,13 +140,17 @@ impl Machine {
         let lost = R::table(self.known.index()).all().filter_map(|(id, winner, replicas)| {
             let own = replicas.get(self.name.as_str())?;
             let cause = self.cause(id, own, winner)?;
-            let command = own.command(id, winner.and_then(Replicated::value))?;
+            let current = winner.and_then(Replicated::value);
+            let mut wanted = own.clone();
             let [lineage, of_winner] =
                 [Some(own), winner].map(|record| R::table(self.known.index()).lineage(id, record?));
             let mut edits = vec![(own.stamp(), lineage.map(|lineage| lineage.run))];
             if let (Cause::Unmerged(_), Some(lineage), Some(of_winner)) = (&cause, lineage, of_winner) {
                 edits.extend(earlier_updates(lineage, of_winner));
+                wanted =
+                    own.with_lost_settings(current?, &|setting| !is_winners(setting, lineage, of_winner));
             }
+            let command = wanted.command(id, current, &self.known)?;
             Some(edits.into_iter().map(move |(Stamp { count, node }, run)| {
                 let (node, cause, command) = (node.clone(), cause.clone(), command.clone());
                 (*count, R::key(id), LostEdit { node, cause, command, run, found })

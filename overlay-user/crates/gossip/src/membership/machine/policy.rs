@@ -27,12 +27,19 @@ impl Machine {
     pub fn put_policy(
         &mut self,
         name: &str,
-        text: PolicyText,
+        mut text: PolicyText,
         stack: Option<String>,
         replace: bool,
     ) -> Result<(), MembershipError> {
         let network = self.networks().get(&text.network).map(|network| network.vni.get());
         let vni = network.ok_or_else(|| MembershipError::NoNetwork(text.network.clone()))?;
+        // A node before 0.4.0 sees only the last subject, and must still protect a later service with this name.
+        if let Some((bare, open)) = text.subjects.split_once(", ")
+            && text.open_subject() == Some(bare)
+            && self.check_all_support("two subjects", Since::V0_4).is_err()
+        {
+            text = PolicyText { subjects: open.to_owned(), ..text };
+        }
         let stored = StoredPolicy { vni, text, stack };
         if stored.text.has_rules() || !is_managed(name) {
             self.check_rule_count(name, &stored.parse().map_err(MembershipError::Policy)?)?;
@@ -150,7 +157,7 @@ impl Machine {
             let stamp =
                 Stamp { count: (record.stamp.count + 1).min(MAX_COUNT), node: record.stamp.node.clone() };
             self.delete_orphan(&name, &record.deleted(stamp), &network);
-            if is_later && let Some(command) = record.command(&name, None) {
+            if is_later && let Some(command) = record.command(&name, None, &self.known) {
                 self.report(Key::Policy(name), record.stamp, Cause::Deleted, command);
             }
         }

@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, mem};
 
-use overlay_model::cluster::{ServiceEdit, ServiceId, error::MembershipError};
+use overlay_model::cluster::{NamedEdit, ServiceId, error::MembershipError};
 use serde::{Deserialize, Serialize};
 
 use super::Machine;
@@ -40,7 +40,7 @@ pub(crate) struct OwnEdit {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Edit {
-    Service(ServiceId, ServiceEdit),
+    Service(ServiceId, NamedEdit),
     Network(String, NetworkEdit),
 }
 
@@ -69,8 +69,9 @@ impl Edit {
 }
 
 /// The part of an edit that changes the settings which `keeps` accepts.
-fn retain(edit: &ServiceEdit, mut keeps: impl FnMut(&str) -> bool) -> ServiceEdit {
-    let mut edit = edit.clone();
+fn retain(edit: &NamedEdit, mut keeps: impl FnMut(&str) -> bool) -> NamedEdit {
+    let mut part = edit.clone();
+    let edit = &mut part.edit;
     edit.vips.take_if(|_| !keeps("vips"));
     edit.ports.take_if(|_| !keeps("ports"));
     edit.endpoints.take_if(|_| !keeps("endpoints"));
@@ -81,11 +82,11 @@ fn retain(edit: &ServiceEdit, mut keeps: impl FnMut(&str) -> bool) -> ServiceEdi
     }
     edit.add_endpoints.retain(|ip| keeps(&format!("endpoints/{ip}")));
     edit.remove_endpoints.retain(|(_, ips)| ips.iter().all(|ip| keeps(&format!("endpoints/{ip}"))));
-    edit
+    part
 }
 
 /// Whether two settings are the same, or one is an entry of the other.
-fn overlap(one: &str, other: &str) -> bool {
+pub(super) fn overlap(one: &str, other: &str) -> bool {
     one.split('/').zip(other.split('/')).all(|(one, other)| one == other)
 }
 
@@ -226,7 +227,7 @@ impl Machine {
                             .service,
                     )
                 });
-                command::service(id, Some(&wanted?), Some(&actual?))
+                command::service(id, Some(&wanted?), Some(&actual?), &self.known)
             }
             Edit::Network(name, edit) => {
                 let current = index.definitions.get(name)?;

@@ -31,7 +31,9 @@ impl Machine {
         let awaits_policy = self.awaits_policy(id, service.as_deref());
         let before = self.endpoint_record(&self.name, id).and_then(|record| record.name.clone());
         let former = before.filter(|before| {
-            *before != name && self.find_named().contains(&Selector::Endpoint(before.clone()))
+            *before != name
+                && (self.find_named().contains(&Selector::Endpoint(before.clone()))
+                    || self.is_followed(id.network(), before))
         });
         self.update_endpoint(id, |record| {
             record.former_names.retain(|former| *former != name);

@@ -1,7 +1,9 @@
 //! Updating services and networks in place.
 
+use std::collections::BTreeMap;
+
 use overlay_model::cluster::{
-    Network, Service, ServiceEdit, ServiceId, check_published, error::MembershipError,
+    NamedEdit, Network, Service, ServiceEdit, ServiceId, check_published, error::MembershipError,
 };
 
 use super::{Machine, replay::Edit};
@@ -17,14 +19,25 @@ impl Machine {
     ///
     /// Fails if the result is invalid, loses a VIP, or lacks a port that is published.
     pub fn update_service(&mut self, id: &ServiceId, edit: &ServiceEdit) -> Result<(), MembershipError> {
-        self.edit(Edit::Service(id.clone(), edit.clone()))
+        self.update_named_service(id, NamedEdit::new(edit.clone(), BTreeMap::new()))
+    }
+
+    /// Like `update_service`, with backends that follow a name.
+    #[doc(hidden)]
+    pub fn update_named_service(
+        &mut self,
+        id: &ServiceId,
+        mut edit: NamedEdit,
+    ) -> Result<(), MembershipError> {
+        self.use_listed_addresses(id, &mut edit.edit.remove_endpoints);
+        self.edit(Edit::Service(id.clone(), edit))
     }
 
     /// Applies an edit. One that changes nothing here must still win over an earlier one that this node has not seen.
     pub(super) fn edit_service(
         &mut self,
         id: &ServiceId,
-        edit: &ServiceEdit,
+        edit: &NamedEdit,
         history: Option<History>,
     ) -> Result<(), MembershipError> {
         let network = self.network_of(id)?;
@@ -48,7 +61,7 @@ impl Machine {
         }
         self.check_stays_published(&network, id, &service)?;
         let after = ServiceDefinition::new(before.vni, service);
-        if *edit == ServiceEdit::default() {
+        if edit.edit == ServiceEdit::default() {
             return Ok(());
         }
         self.publish_user_service(id, rev, after, history)

@@ -84,6 +84,11 @@ mod written {
 
     use super::PolicyText;
 
+    /// The prefixes of an open name: beside its bare name, and as the only subject. Versions before 0.5.0 ignore the case of
+    /// a prefix, and keep the text. They thus enforce the part that they know, and their replicas lose nothing.
+    const OPEN: &str = "EndpoinT:";
+    const OPEN_ALONE: &str = "ServicE:";
+
     #[derive(Serialize, Deserialize)]
     struct Wire {
         #[serde(flatten)]
@@ -93,6 +98,13 @@ mod written {
     }
 
     pub(super) fn serialize<S: Serializer>(text: &PolicyText, to: S) -> Result<S::Ok, S::Error> {
+        let mut text = text.clone();
+        if let Some(name) = text.open_subject()
+            && !text.subjects.contains(',')
+        {
+            text.subjects = format!("{OPEN_ALONE}{name}");
+        }
+        text.spell_open_names(OPEN);
         let mut wire = Wire { text: text.clone(), for_service: None };
         if let Some((service, other)) = text.subjects.split_once(',') {
             (wire.for_service, wire.text.subjects) = (Some(service.to_owned()), other.to_owned());
@@ -105,6 +117,8 @@ mod written {
         if let Some(service) = for_service {
             text.subjects = format!("{service},{}", text.subjects);
         }
+        text.read_open_names(OPEN);
+        text.read_open_names(OPEN_ALONE);
         Ok(text)
     }
 }

@@ -1,10 +1,10 @@
 //! Resolves policies, and adds the rules for containers that are not known yet.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_model::cluster::{
     Endpoint,
-    policy::{Peer, Policy, Rule, Rules, Selector},
+    policy::{NameIndex, Peer, Policy, Rule, Rules, Selector},
 };
 
 use super::view::{Conflict, ConflictReason, View};
@@ -14,10 +14,11 @@ use crate::membership::{
     replicas::Replicated as _,
 };
 
-/// Resolves all policies into a view that has its networks and endpoints.
+/// Resolves all policies into a view that has its networks, routes, endpoints and services.
 pub(super) fn all(known: &Known, view: &mut View) {
-    let winners = known.index().policies.entries().map(|(name, record, _)| (name.clone(), record));
-    for (name, record) in winners.chain(displaced(known).map(|(_, name, record)| (name, record))) {
+    let index = NameIndex::new(&view.cluster);
+    let mut policies = BTreeMap::new();
+    for (name, record) in in_effect(known) {
         let Some(stored) = record.policy.as_ref().filter(|stored| stored.text.has_rules()) else { continue };
         let mut refuse = |reason| {
             view.conflicts.push(Conflict {
@@ -35,12 +36,14 @@ pub(super) fn all(known: &Known, view: &mut View) {
             refuse(ConflictReason::NoNetwork);
             continue;
         }
-        let policy = stored.parse().unwrap_or_else(|error| {
+        let mut policy = stored.parse().unwrap_or_else(|error| {
             refuse(ConflictReason::Unparsable(error.to_string()));
             stored.fallback()
         });
-        view.cluster.policies.insert(name, policy);
+        policy.resolve_open_names(&stored.text, &index);
+        policies.insert(name, policy);
     }
+    view.cluster.policies = policies;
     view.cluster.policies.extend(view.cluster.endpoints.values().filter_map(Endpoint::label_policy));
     for policy in view.cluster.policies.values_mut().filter(|policy| !policy.audit) {
         deny_unidentified(&mut policy.ingress);
@@ -50,6 +53,18 @@ pub(super) fn all(known: &Known, view: &mut View) {
         let policy = Policy::isolating(network, Selector::Unidentified);
         view.cluster.policies.insert(format!("starting:{network}"), policy);
     }
+}
+
+/// The records that are in effect, by name.
+fn in_effect(known: &Known) -> impl Iterator<Item = (String, &PolicyRecord)> {
+    let winners = known.index().policies.entries().map(|(name, record, _)| (name.clone(), record));
+    winners.chain(displaced(known).map(|(_, name, record)| (name, record)))
+}
+
+/// The names whose containers and services decide what a policy selects.
+pub(crate) fn open_names(known: &Known) -> BTreeSet<String> {
+    let stored = in_effect(known).filter_map(|(_, record)| record.policy.as_ref());
+    stored.flat_map(|stored| stored.text.open_names()).map(str::to_owned).collect()
 }
 
 /// The replicas that lost their name to a concurrent addition, until they are published under another: the publishing node,

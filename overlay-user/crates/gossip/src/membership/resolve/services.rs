@@ -6,7 +6,9 @@
 use std::collections::HashMap;
 
 use overlay_common::MacAddr;
-use overlay_model::cluster::{Cluster, Endpoint, EndpointId, ServiceChanges, ServiceId, vip_mac};
+use overlay_model::cluster::{
+    Cluster, Endpoint, EndpointId, NamedBackends, ServiceChanges, ServiceId, vip_mac,
+};
 
 use super::view::{ConflictReason, View, decide_table};
 use crate::membership::{
@@ -23,11 +25,14 @@ pub(crate) fn services(known: &Known, limits: Limits, view: &mut View) -> Servic
             take_vips(known, cluster, taken, id, definition)
         });
     let mut changes: ServiceChanges = cluster.services.keys().map(|id| (id.clone(), None)).collect();
-    for (id, ServiceDefinition { service, .. }) in winners {
-        if cluster.services.get(id) == Some(service) {
+    let named =
+        NamedBackends::of(winners.iter().map(|(id, stored)| (*id, &stored.service))).found_in(cluster);
+    for (id, stored) in winners {
+        let service = named.locate(id, &stored.service);
+        if cluster.services.get(id) == Some(&service) {
             changes.remove(id);
         } else {
-            changes.insert(id.clone(), Some(service.clone()));
+            changes.insert(id.clone(), Some(service));
         }
     }
     view.conflicts.retain(|conflict| !matches!(conflict.key, Key::Service(_)));

@@ -228,3 +228,19 @@ fn the_last_engine_deletes_only_a_network_that_no_operator_has_touched() {
         assert_eq!(two.release_network("blue"), is_deleted);
     }
 }
+
+#[test]
+fn earlier_versions_read_an_open_name_as_a_selector_that_they_know() {
+    for (version, on_wire) in [("0.4.0", r#""for":" EndpoinT:db""#), ("0.3.0", r#""for":"ServicE:db""#)] {
+        let earlier = NodeRecord { enforces_policy: true, version: version.to_owned(), ..node(2) };
+        let (mut one, mut two) = (enforcing("h1", 1), Machine::new("h2", 1, earlier, Vec::new()));
+        one.create_network("blue", None, blue()).expect("created");
+        sync(&mut one, &mut two);
+        let open = PolicyText { subjects: "db, name:db".into(), ..text("web 80, name:web 80") };
+        one.put_policy("db", open, None, false).expect("added");
+        let record = serde_json::to_string(&one.latest_policy("db")).expect("JSON");
+        assert!(record.contains(on_wire) && !record.contains("name:"), "{record}");
+        sync(&mut one, &mut two);
+        assert_eq!(two.view().cluster.policies["db"].subjects.to_string(), "service:db, endpoint:db");
+    }
+}

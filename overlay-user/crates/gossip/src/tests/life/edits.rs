@@ -50,12 +50,7 @@ async fn the_later_edit_wins_and_the_other_is_reported() {
         ),
         (Object::Port, [2, 4, 0], 1, "overlay publish delete 8080/tcp"),
         (Object::Route, [0, 1, 0], 1, "overlay route delete blue green"),
-        (
-            Object::Label,
-            [2, 4, 3],
-            5,
-            "overlay service add web --network blue --ip 10.1.0.253 --label v3 --replace",
-        ),
+        (Object::Label, [2, 4, 3], 5, "overlay service update blue.web --label v3"),
         (Object::Mtu, [2, 4, 3], 5, "overlay network update blue --mtu 1303"),
     ];
     for (object, earlier, later, command) in cases {

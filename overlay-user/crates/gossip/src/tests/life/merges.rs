@@ -1,5 +1,7 @@
 //! Updates of several settings of one object, on both sides of a partition. Each is in effect afterwards, or reported.
 
+use overlay_model::cluster::ServiceEdit;
+
 use super::{
     objects::{self, Object},
     world::{SETTLE, World},
@@ -94,4 +96,23 @@ async fn a_conflict_below_many_settings_is_reported() {
         set_ports(&world, 0, (10..).take(others), true).await;
         assert_eq!(outcome(&world).await, (others == MAX_SETTINGS, true));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_remedy_for_an_unmerged_update_keeps_the_settings_of_the_winner() {
+    let mut world = World::new(3, None).await;
+    let id = "blue.web".parse().expect("an ID");
+    world.move_to_side(0, 1);
+    let lost = ServiceEdit { label: Some("lost".to_owned()), ..ServiceEdit::default() };
+    let later = ServiceEdit { add_endpoints: vec![[10, 1, 0, 9].into()], ..ServiceEdit::default() };
+    for (host, edit) in [(2, lost), (0, later)] {
+        world.agent(host).change(|machine| machine.update_service(&id, &edit)).await.expect("updated");
+        world.run(SETTLE).await;
+    }
+    world.power_off(2).await;
+    world.heal().await;
+    world.run(3 * SETTLE).await;
+    let commands: Vec<_> =
+        world.agent(0).lost_edits().await.into_iter().map(|(_, lost)| lost.command).collect();
+    assert_eq!(commands, ["overlay service update blue.web --label lost"]);
 }

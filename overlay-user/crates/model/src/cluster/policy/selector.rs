@@ -244,7 +244,7 @@ impl Service {
 
     /// Whether its policies restrict an endpoint of its network: a backend, also after a restart with another address.
     pub fn restricts(&self, endpoint: &Endpoint) -> bool {
-        self.selects(endpoint) || self.lists_name(endpoint.name.as_deref())
+        self.selects(endpoint) || self.lists_name(endpoint.name.as_deref()) || self.follows_name_of(endpoint)
     }
 }
 

@@ -6,7 +6,7 @@
 //! RULE  = PEER [" " PORT {(" " | ",") PORT}]
 //! PORT  = N[-M][/tcp|/udp|/sctp] | icmp
 //! PEER  = NAME | service:NAME | stack:NAME | label:NAME | endpoint:NAME | network:NAME | IP | CIDR | nodes | outside | any
-//!         | compose:PROJECT[/SERVICE] | container-label:KEY=VALUE
+//!         | compose:PROJECT[/SERVICE] | container-label:KEY=VALUE | name:NAME
 //! ```
 
 use std::net::IpAddr;
@@ -100,7 +100,7 @@ impl PolicyText {
     /// that gets it later. `also` is told whether the name is that of the subjects.
     pub(crate) fn expand_names(
         &mut self,
-        also: impl Fn(&str, bool) -> Result<Option<Selector>, String>,
+        also: impl Fn(&str, bool) -> Result<Option<String>, String>,
     ) -> Result<(), String> {
         let name = self.subjects.trim();
         if is_bare(name)
@@ -118,7 +118,7 @@ impl PolicyText {
                 if is_bare(name)
                     && let Some(selector) = also(name, false)?
                 {
-                    let added = rule.trim().replacen(name, &selector.to_string(), 1);
+                    let added = rule.trim().replacen(name, &selector, 1);
                     if !rules.split(',').any(|other| other.trim() == added) {
                         expanded.push(format!(" {added}"));
                     }
@@ -235,7 +235,8 @@ fn peer(text: &str, stack: Option<&str>) -> Result<Peer, String> {
         ("service", _) => Selector::Service(name.to_owned()),
         ("stack", _) => Selector::Stack(name.to_owned()),
         ("label", _) => Selector::Label(name.to_owned()),
-        ("endpoint", _) => Selector::Endpoint(name.to_owned()),
+        // `Policy::resolve_open_names` adds the containers that have the name in another way.
+        ("endpoint" | "name", _) => Selector::Endpoint(name.to_owned()),
         ("network", _) => Selector::Network(name.to_owned()),
         ("compose", _) if name.contains('/') => {
             let ComposeService { project, service } = name.parse()?;

@@ -1,11 +1,11 @@
 //! A change to an existing service.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_util::words::quoted;
 use serde::{Deserialize, Serialize};
 
-use super::{Selector, Service, ServicePort};
+use super::{BackendIdentity, Selector, Service, ServicePort};
 
 /// A change to a service. A list is replaced first, then entries are removed, then added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,9 +31,41 @@ pub struct ServiceEdit {
     pub selectors: Option<Vec<String>>,
 }
 
+/// A `ServiceEdit` whose backends may follow a name. Versions before 0.5.0 read it as the edit alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NamedEdit {
+    /// The edit, with the current address of each backend.
+    #[serde(flatten)]
+    pub edit: ServiceEdit,
+    /// The backends that were given by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named: BTreeMap<IpAddr, BackendIdentity>,
+}
+
+impl NamedEdit {
+    /// Combines an edit with the backends that were given by name.
+    pub const fn new(edit: ServiceEdit, named: BTreeMap<IpAddr, BackendIdentity>) -> Self {
+        Self { edit, named }
+    }
+
+    /// See `ServiceEdit::apply`.
+    pub fn apply(&self, service: Service) -> Result<Service, String> {
+        self.edit.apply_named(service, &self.named)
+    }
+}
+
 impl ServiceEdit {
     /// The changed service. The error message includes the remedy.
-    pub fn apply(&self, mut service: Service) -> Result<Service, String> {
+    pub fn apply(&self, service: Service) -> Result<Service, String> {
+        self.apply_named(service, &BTreeMap::new())
+    }
+
+    fn apply_named(
+        &self,
+        mut service: Service,
+        named: &BTreeMap<IpAddr, BackendIdentity>,
+    ) -> Result<Service, String> {
         service.vips = self.vips.clone().unwrap_or(service.vips);
         service.ports = self.apply_to_ports(service.ports)?;
         if let Some(label) = &self.label {
@@ -45,7 +77,7 @@ impl ServiceEdit {
         }
         if let Some(endpoints) = &self.endpoints {
             service.endpoints.clone_from(endpoints);
-            service.identities.clear();
+            service.identities.clone_from(named);
         }
         for (name, ips) in &self.remove_endpoints {
             // The endpoint may have been deleted, so that only its identity has the name.
@@ -59,9 +91,10 @@ impl ServiceEdit {
                 ));
             }
         }
-        service.endpoints.retain(|ip| !self.add_endpoints.contains(ip));
         service.identities.retain(|ip, _| service.endpoints.contains(ip));
-        service.endpoints.extend(&self.add_endpoints);
+        for ip in &self.add_endpoints {
+            service.list(*ip, named.get(ip).copied());
+        }
         Ok(service)
     }
 
@@ -94,7 +127,6 @@ impl ServiceEdit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::BackendIdentity;
 
     fn ports(texts: &[&str]) -> Vec<ServicePort> {
         texts.iter().map(|text| text.parse().expect("a port")).collect()

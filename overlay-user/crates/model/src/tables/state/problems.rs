@@ -41,6 +41,7 @@ impl State {
         problems.extend(self.networks().filter_map(no_gateway));
         problems.extend(self.too_many_rules());
         problems.extend(self.unidentified_endpoints());
+        problems.extend(self.ambiguous_peer());
         problems.extend(self.bypassed_policies());
         problems.extend(self.not_encrypted());
         problems.extend(self.revoked());

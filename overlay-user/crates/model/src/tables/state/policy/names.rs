@@ -65,7 +65,7 @@ impl State {
 
     /// The remedy for a name that matches nothing, if its likely meaning is known.
     pub(super) fn likely_spelling(&self, policy: &Policy, selector: &Selector) -> Option<String> {
-        let (cluster, written) = (self.cluster()?, selector.to_string());
+        let (cluster, written) = (self.cluster()?, selector.parts()[0].to_string());
         let name = written.split_once(':')?.1;
         let endpoints = self.reached(&policy.network).flat_map(|network| cluster.endpoints_of(network));
         let is_meant =
