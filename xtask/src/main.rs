@@ -8,6 +8,7 @@ mod conda;
 mod debian;
 mod dist;
 mod docker;
+mod exports;
 mod image;
 mod package;
 mod project;
@@ -49,6 +50,8 @@ enum Command {
     Dist(dist::Options),
     /// Check formatting, lints, docs, dependencies and project rules.
     Check(check::Options),
+    /// Record the Rust items of a release for the tier compat.
+    Exports(exports::Options),
     /// The part of `run` after the build.
     #[command(hide = true)]
     Lab(run::Options),
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
         Command::Deb(options) => package::deb::run(&options),
         Command::Dist(options) => dist::run(&options),
         Command::Check(options) => check::run(&options),
+        Command::Exports(options) => exports::run(&options),
         Command::Lab(options) => run::run_lab(&options),
         Command::Traffic(options) => traffic::run(&options),
     };

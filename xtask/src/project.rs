@@ -24,6 +24,11 @@ pub(crate) fn target_dir() -> PathBuf {
     named.unwrap_or_else(|| root().join("target"))
 }
 
+/// The directory that outlasts a checkout. It has the builds of earlier releases, and the passes of the test tiers.
+pub(crate) fn cache_dir() -> PathBuf {
+    home("XDG_CACHE_HOME", ".cache").join("overlay-xtask")
+}
+
 /// The `overlay` binary of a profile.
 pub(crate) fn overlay(release: bool) -> PathBuf {
     target_dir().join(if release { "release" } else { "debug" }).join("overlay")

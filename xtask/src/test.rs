@@ -6,12 +6,13 @@ mod booted;
 mod command;
 mod conformance;
 mod decoders;
-mod earlier;
+pub(crate) mod earlier;
 mod figures;
 pub(crate) mod filters;
 mod host_software;
 pub(crate) mod kubernetes;
 mod output;
+mod passes;
 mod programs;
 mod release;
 mod runner;
@@ -30,7 +31,9 @@ use clap::{
 
 pub(crate) use self::output::Count;
 
-use self::{output::Failure, runner::TierResult, schedule::Report, selection::Selection, tier::Tier};
+use self::{
+    output::Failure, passes::Passes, runner::TierResult, schedule::Report, selection::Selection, tier::Tier,
+};
 use crate::{Command, project, ui, vm};
 
 /// Which tests to run.
@@ -42,7 +45,7 @@ pub(crate) struct Options {
     /// With `all`: leave out the tiers that passed in the last run.
     #[arg(long)]
     resume: bool,
-    /// Run what CI runs after the quick selection. Installs Docker and QEMU.
+    /// Run what CI runs after the quick selection, except the tiers that have passed here with the same inputs. Installs Docker and QEMU.
     #[arg(long, conflicts_with_all = ["tier", "full"])]
     rest: bool,
     /// Use full-size workloads instead of CI-sized ones. Without a tier, run all of CI's tiers that way.
@@ -175,7 +178,22 @@ fn run_selection(options: &Options) -> Result<Count> {
     for line in selection.introduction() {
         println!("{line}");
     }
-    let Report { results, mut total, mut times } = schedule::run(options)?;
+    let passes = if selection == Selection::Rest { Passes::open() } else { None };
+    let (mut tiers, mut left_out) = (Vec::new(), Count::default());
+    for tier in selection.tiers() {
+        match passes.as_ref().and_then(|passes| passes.find(tier)) {
+            Some(record) => {
+                let reason =
+                    format!("its inputs equal those of a pass on this machine ({})", record.display());
+                left_out.skip(&format!("tier {}", tier.name()), &reason);
+            }
+            None => tiers.push(tier),
+        }
+    }
+    let Report { results, mut total, mut times } = schedule::run(options, &tiers)?;
+    // After a failed build, the tiers may have run an earlier binary.
+    let passes = if total.failed == 0 { passes } else { None };
+    total.add(left_out);
     if options.tier.is_none() {
         attacks::report(&results.iter().map(|result| (result.tier, &result.count)).collect::<Vec<_>>())?;
     }
@@ -183,6 +201,11 @@ fn run_selection(options: &Options) -> Result<Count> {
     for TierResult { tier, mut count, time } in results {
         if project::is_ci() && matches!(selection, Selection::Quick | Selection::Rest) {
             skips::fail_unlisted(&mut count);
+        }
+        if let Some(passes) = &passes
+            && count.failed == 0
+        {
+            passes.record(tier)?;
         }
         lines.push(format!("tier  {:<10} {}   {}", tier.name(), count.line(), ui::seconds(time.elapsed)));
         times.push(times::row(tier.name(), &time));

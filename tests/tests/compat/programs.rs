@@ -1,7 +1,8 @@
 //! Rust programs that were written against a release still compile and work.
 //!
 //! Each module uses only what its release defined, and `paths` imports that release's public names. If one stops
-//! compiling, add an alias to the crate's `deprecated.rs`; do not change the program.
+//! compiling, add an alias to the crate's `deprecated.rs`; do not change the program. If a type has gained a field or a
+//! variant, move that into a new type.
 
 #![allow(deprecated, reason = "the programs use the names of their release")]
 
@@ -15,10 +16,27 @@ macro_rules! paths {
     )*};
 }
 
+/// Matches each type without a wildcard, which fails if it has gained or lost a field or a variant.
+macro_rules! shapes {
+    ($($($module:ident)::+ => $name:ident [$($pattern:pat),+])*) => {$(
+        #[allow(clippy::all, clippy::pedantic, reason = "the patterns are generated")]
+        const _: fn() = || {
+            use $($module)::+::$name as T;
+            match None {
+                $(Some($pattern) => {})+
+                None => {}
+            }
+        };
+    )*};
+}
+
 mod c81df54;
 mod d8f34259;
 mod e297773;
 mod r3212c772;
+mod r99f6325f {
+    include!("releases/99f6325f/exports.in");
+}
 
 const CONFIG: &str = r#"
 [node]

@@ -1,4 +1,4 @@
-//! Earlier releases, built from the Git history below `target/releases`.
+//! Earlier releases, built from the Git history and kept in the cache directory.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use overlay_lab::{Release, remove_dir, run};
 use crate::{project, setup, ui::Progress};
 
 fn releases_dir() -> PathBuf {
-    project::target_dir().join("releases")
+    project::cache_dir().join("releases")
 }
 
 /// Builds the debug binary of a release. Returns the directory that has it as `COMMIT/overlay`.
@@ -25,6 +25,17 @@ pub(super) fn binary(release: Release) -> Result<PathBuf> {
         Ok(target.join("debug/overlay"))
     })?;
     Ok(releases_dir())
+}
+
+/// Documents the libraries of a release as JSON; returns the directory.
+pub(crate) fn rustdoc(release: Release) -> Result<PathBuf> {
+    build(release, "rustdoc", |source, target| {
+        let mut cargo = project::cargo_into(target, &["doc", "--locked", "--no-deps", "--lib"]);
+        cargo.env("RUSTC_BOOTSTRAP", "1");
+        cargo.env("RUSTDOCFLAGS", "-Zunstable-options --output-format=json --document-hidden-items");
+        setup::logged(&mut in_place_of_checkout(&cargo, source)?, release.commit())?;
+        Ok(target.join("doc"))
+    })
 }
 
 /// Builds the Debian package of a release with its own xtask and its debug binary; returns its path.
@@ -95,14 +106,21 @@ fn build(
         return Ok(output);
     }
     let progress = Progress::start(format!("building    the release {commit}"));
-    let draft = output.with_extension("part");
+    let draft = project::target_dir().join("releases").join(commit).join(name).with_extension("part");
     let (source, archive) = (draft.join("source"), draft.join("source.tar"));
     remove_dir(&source)?;
     fs::create_dir_all(&source)?;
     project::git(&["archive", "--output", &archive.to_string_lossy(), commit])
         .with_context(|| format!("this repository lacks the commit {commit}; fetch its whole history"))?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
-    fs::rename(make(&source, &draft.join("target"))?, &output)?;
+    let made = make(&source, &draft.join("target"))?;
+    // The cache may be on another file system, and must never have half an output.
+    let copy = output.with_extension("part");
+    remove_dir(&copy)?;
+    fs::create_dir_all(&copy)?;
+    run(Command::new("cp").arg("-a").arg(made).arg(copy.join(name)))?;
+    fs::rename(copy.join(name), &output)?;
+    remove_dir(&copy)?;
     remove_dir(&draft)?;
     progress.finish();
     Ok(output)

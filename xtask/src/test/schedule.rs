@@ -32,14 +32,17 @@ pub(super) struct Report {
     pub(super) times: Vec<Vec<String>>,
 }
 
-/// Installs, builds and runs the selected tests.
-pub(super) fn run(options: &Options) -> Result<Report> {
+/// Installs, builds and runs the selected tests of these tiers.
+pub(super) fn run(options: &Options, tiers: &[Tier]) -> Result<Report> {
     build::install_toolchain(&[Group::Build], false)?;
-    let (tiers, stopwatch, mut total) = (options.selection().tiers(), Stopwatch::start(), Count::default());
-    let runner = Runner { options, tests: install_and_build(options, &tiers, &mut total)? };
+    let (stopwatch, mut total) = (Stopwatch::start(), Count::default());
+    let runner = Runner { options, tests: install_and_build(options, tiers, &mut total)? };
     let times = vec![times::heading(), times::row("build", &stopwatch.stop())];
-    let results =
-        if let [tier] = tiers[..] { vec![runner.run(tier, false)] } else { run_together(&runner, &tiers) };
+    let results = if let Selection::One(tier) = options.selection() {
+        vec![runner.run(tier, false)]
+    } else {
+        run_together(&runner, tiers)
+    };
     Ok(Report { results, total, times })
 }
 

@@ -73,10 +73,10 @@ impl Tier {
         Self::Prog,
         Self::Sim,
         // These run concurrently, the longest first.
+        Self::Docker,
         Self::Cluster,
         Self::Netns,
         Self::Faults,
-        Self::Docker,
         Self::Compat,
         Self::Hosts,
         Self::Cni,

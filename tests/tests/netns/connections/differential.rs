@@ -19,7 +19,7 @@ use overlay_tests::{
 };
 
 use self::{
-    history::{FLOOD_STEP, History, STEPS},
+    history::{AFTER_UDP_TIMEOUT, FLOOD_STEP, History, STEPS},
     netfilter::Netfilter,
     world::World,
 };
@@ -34,6 +34,8 @@ const NETFILTER_TIMEOUTS: [u64; 2] = [2, 8];
 const OUR_TIMEOUTS: [u64; 2] = [4, 12];
 /// Longer than both for TCP.
 const PAUSE: Duration = Duration::from_secs(OUR_TIMEOUTS[0] + 2);
+/// Longer than both for UDP.
+const UDP_PAUSE: Duration = Duration::from_secs(OUR_TIMEOUTS[1] + 2);
 
 const POLICIES: &str = r#"
 [[policy]]
@@ -65,7 +67,10 @@ fn what_survives_nf_conntrack_survives_our_table() {
         let [ours, theirs] = run(&mut site, &histories);
         for ((history, ours), theirs) in histories.iter().zip(ours).zip(theirs) {
             survivors += u64::from(theirs.iter().flatten().any(|step| *step == STEPS));
-            if !(0..2).all(|end| ours[end].is_superset(&theirs[end])) {
+            let [late_reply, _, new_reply] = AFTER_UDP_TIMEOUT;
+            assert!(history.is_tcp || theirs[0].contains(&new_reply), "the control: {history:?}");
+            let expires_alike = ours[0].contains(&late_reply) == theirs[0].contains(&late_reply);
+            if !(expires_alike && (0..2).all(|end| ours[end].is_superset(&theirs[end]))) {
                 unexplained.push(format!("{history:?}: received {ours:?}, with nf_conntrack {theirs:?}"));
             }
         }
@@ -114,8 +119,14 @@ fn run(site: &mut ServiceLab, histories: &[History]) -> [Vec<world::Received>; 2
     for world in &mut worlds {
         world.step(STEPS);
     }
+    thread::sleep(UDP_PAUSE);
+    for step in AFTER_UDP_TIMEOUT {
+        for world in &mut worlds {
+            world.step(step);
+        }
+        thread::sleep(STEP_TIME);
+    }
     // Ours is read last, so a delay cannot count against it.
-    thread::sleep(STEP_TIME);
     let [ours, theirs] = worlds;
     let theirs = theirs.finish();
     thread::sleep(STEP_TIME);

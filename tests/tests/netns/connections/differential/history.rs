@@ -3,8 +3,10 @@
 use overlay_common::tcp::{ACK, FIN, PSH, RST, SYN};
 use overlay_lab::Random;
 
-/// The number of steps before the last pause. One end sends once more after it.
+/// The number of steps before the pause that outlasts the TCP timeouts. One end sends once more after it.
 pub(super) const STEPS: u8 = 20;
+/// The steps after the UDP timeout: the server sends, then the client, and then the server again.
+pub(super) const AFTER_UDP_TIMEOUT: [u8; 3] = [STEPS + 1, STEPS + 2, STEPS + 3];
 /// After this step a neighbour and an external client flood the table. Half of the UDP flows have no reply by then.
 pub(super) const FLOOD_STEP: u8 = 1;
 /// The endpoint numbers of the client, the server and its VIPs.
@@ -76,6 +78,11 @@ impl History {
             step += [1, 1, 2, 2, 3, 12][usize::from(below(6))];
         }
         actions.push((STEPS, below(2).into(), Action::Send));
+        if !is_tcp {
+            actions.extend(
+                AFTER_UDP_TIMEOUT.into_iter().zip([1, 0, 1]).map(|(step, end)| (step, end, Action::Send)),
+            );
+        }
         Self { seed, is_tcp, to, actions }
     }
 
