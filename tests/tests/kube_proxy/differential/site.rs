@@ -2,12 +2,13 @@
 
 use std::{net::IpAddr, path::Path, sync::Mutex, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
     Family, Netns,
-    kubernetes::{Addresses, Backend, Cluster, PodNetwork, ProxyMode, addresses},
+    kubernetes::{Addresses, Backend, Cluster, Endpoint, PodNetwork, ProxyMode, addresses},
     run, scaled, until,
 };
+use serde_json::json;
 
 pub(super) const NODES: usize = 3;
 const PODS_PER_NODE: usize = 2;
@@ -129,7 +130,7 @@ impl ComparedCluster {
             cluster.node(XDP_NODE).run(&["ethtool", "-K", "eth0", "tx", "off"])?;
             cluster.lab.hosts[XDP_NODE].set_xdp(true)?;
         }
-        mode.map_or(Ok(()), |mode| cluster.start_kube_proxy(kube_proxy, mode))?;
+        mode.map_or(Ok(()), |mode| start_kube_proxy(&mut cluster, kube_proxy, mode))?;
         if network == PodNetwork::Overlay {
             let _turn = AGENT_START.lock();
             cluster.start_agents()?;
@@ -191,4 +192,21 @@ impl ComparedCluster {
             })
         })
     }
+}
+
+/// Starts kube-proxy, and only then gives the nodes their zones. Version 1.34 registers its handler for the zone after its
+/// informer has started (`NewNodeTopologyConfig`), so it can miss the first value.
+fn start_kube_proxy(cluster: &mut Cluster, program: &Path, mode: ProxyMode) -> Result<()> {
+    set_zones(cluster, |_| "unassigned".to_owned())?;
+    cluster.start_kube_proxy(program, mode)?;
+    // Only the second sync needs kube-proxy's loop, which starts after that registration.
+    cluster.sync().and_then(|()| cluster.sync())?;
+    set_zones(cluster, Endpoint::zone)
+}
+
+fn set_zones(cluster: &Cluster, zone: fn(usize) -> String) -> Result<()> {
+    cluster.lab.hosts.iter().enumerate().try_for_each(|(node, host)| {
+        let patch = json!({ "metadata": { "labels": { "topology.kubernetes.io/zone": zone(node) } } });
+        cluster.api.patch("Node", &host.name, &patch).map(drop).context("its Node is missing")
+    })
 }
