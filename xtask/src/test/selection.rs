@@ -72,20 +72,27 @@ const WITH_OLDER_RELEASE: [(Tier, &str, Release); 10] = [
 ];
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
-    // Each starts its own agents under emulation.
+    // Each starts its own agents under emulation. `churn` also rotates the keys, and adds a host with an unknown key.
+    (Tier::Encryption, "faults::"),
+    (Tier::Encryption, "joined::"),
     (Tier::Encryption, "nat::"),
     (Tier::Encryption, "sites::"),
     (Tier::Encryption, "wire::"),
     // A cluster with the maximum number of endpoints takes minutes of CPU time.
     (Tier::Cluster, "full::"),
+    // Each keeps the CPUs busy for a minute or more.
+    (Tier::Cluster, "churn::"),
+    (Tier::Cluster, "perf::"),
+    (Tier::Cluster, "propagation::"),
     // The simulator has the same histories.
     (Tier::Cluster, "deletions::"),
     (Tier::Cluster, "absence::a_host_is_dead"),
-    // Each fault takes seconds to diagnose and to cure. CI keeps those of containers and of egress.
+    // Each fault takes seconds to diagnose and to cure. CI keeps `check` and the stages of `explain`.
     (Tier::Cluster, "faults::caveats::"),
     (Tier::Cluster, "faults::remedies::"),
     (Tier::Cluster, "faults::underlay::"),
-    (Tier::Cluster, "faults::kernel::explain_follows_an_external_client"),
+    (Tier::Cluster, "faults::kernel::"),
+    (Tier::Cluster, "faults::explain_names_"),
     // A starved CPU stalls packets, so the path is not clean.
     (Tier::Netns, "translation::shapes::no_generated"),
     // These need the NICs of the tier `vm`.
@@ -187,7 +194,7 @@ impl Selection {
                 "For the other tiers, run `cargo xtask test --rest` (installs Docker and QEMU); see docs/testing.md.",
             ],
             Self::Rest => &[
-                "The tests that CI runs after `cargo xtask test`. They take 30 to 50 minutes on 2 cores.",
+                "The tests that CI runs after `cargo xtask test`. They take up to an hour on 2 cores.",
                 "Of `docker` and `sim` they are a sample; `cargo xtask test all` runs everything.",
             ],
             Self::Full | Self::One(_) => &[],
