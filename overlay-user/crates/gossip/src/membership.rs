@@ -51,6 +51,7 @@ pub mod record;
 mod replicas;
 pub(crate) mod replicate;
 pub mod resolve;
+mod service_settings;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 
 use overlay_model::cluster::{NodePort, policy::PolicyText};
 
-pub(super) use self::service::{service, with_settings};
+pub(super) use self::service::service;
 use super::record::{Definition, Forward};
 
 /// `None` if no flag differs.

@@ -11,6 +11,7 @@ use super::{
         ServiceRecord, Stamp, is_managed,
     },
     replicas::Replicated,
+    service_settings::with_settings,
     table::Table,
 };
 
@@ -104,7 +105,7 @@ impl Editable for ServiceRecord {
     fn with_lost_settings(&self, current: &Self::Value, is_lost: &dyn Fn(&str) -> bool) -> Self {
         let mut record = self.clone();
         if let Some(own) = &mut record.service {
-            own.service = command::with_settings(&current.service, &own.service, is_lost);
+            own.service = with_settings(&current.service, &own.service, is_lost);
         }
         record
     }

@@ -60,36 +60,6 @@ pub(in crate::membership) fn service(
         .then(|| format!("{second} && overlay service update {id}{}", flags("ip", &current.vips)))
 }
 
-/// The `current` service with some settings of a lost replica. `is_lost` gets the names that `Lineage::settings` has.
-pub(in crate::membership) fn with_settings(
-    current: &Service,
-    lost: &Service,
-    is_lost: &dyn Fn(&str) -> bool,
-) -> Service {
-    let source = |setting: &str| if is_lost(setting) { lost } else { current };
-    let mut service = Service {
-        vips: source("vips").vips.clone(),
-        label: source("label").label.clone(),
-        selectors: source("selectors").selectors.clone(),
-        ..Service::default()
-    };
-    for (side, is_lost_side) in [(current, false), (lost, true)] {
-        let counts = |setting: String| is_lost(&setting) == is_lost_side;
-        service.ports.extend(
-            side.ports.iter().filter(|port| counts(format!("ports/{}/{}", port.port, port.protocol))),
-        );
-        for ip in side.endpoints.iter().filter(|ip| counts(format!("endpoints/{ip}"))) {
-            service.endpoints.push(*ip);
-            service.identities.extend(side.identities.get_key_value(ip));
-        }
-    }
-    // Without ports, the service would forward all of them.
-    if service.ports.is_empty() {
-        service.ports.clone_from(&source("ports").ports);
-    }
-    service
-}
-
 /// The items of a list that another list lacks.
 fn missing<'l, T: PartialEq>(list: &'l [T], other: &[T]) -> impl Iterator<Item = &'l T> {
     list.iter().filter(|item| !other.contains(item))

@@ -14,6 +14,7 @@ use crate::membership::{
         ServiceDefinition, ServiceRecord, Stamp, is_too_large,
     },
     resolve,
+    service_settings::retain,
 };
 
 /// Maximum number of updates that a node remembers.
@@ -66,23 +67,6 @@ impl Edit {
             }
         }
     }
-}
-
-/// The part of an edit that changes the settings which `keeps` accepts.
-fn retain(edit: &NamedEdit, mut keeps: impl FnMut(&str) -> bool) -> NamedEdit {
-    let mut part = edit.clone();
-    let edit = &mut part.edit;
-    edit.vips.take_if(|_| !keeps("vips"));
-    edit.ports.take_if(|_| !keeps("ports"));
-    edit.endpoints.take_if(|_| !keeps("endpoints"));
-    edit.label.take_if(|_| !keeps("label"));
-    edit.selectors.take_if(|_| !keeps("selectors"));
-    for ports in [&mut edit.add_ports, &mut edit.remove_ports] {
-        ports.retain(|port| keeps(&format!("ports/{}/{}", port.port, port.protocol)));
-    }
-    edit.add_endpoints.retain(|ip| keeps(&format!("endpoints/{ip}")));
-    edit.remove_endpoints.retain(|(_, ips)| ips.iter().all(|ip| keeps(&format!("endpoints/{ip}"))));
-    part
 }
 
 /// Whether two settings are the same, or one is an entry of the other.
