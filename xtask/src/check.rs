@@ -1,6 +1,7 @@
 //! `cargo xtask check`
 
 use std::{
+    env,
     path::Path,
     process::{Command, Stdio},
     time::Duration,
@@ -10,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{
     build::Tests,
-    project,
+    conda, project,
     setup::{self, Group},
     test::filters::Filters,
     tidy,
@@ -118,18 +119,31 @@ fn docs() -> Result<()> {
 }
 
 fn deny() -> Result<()> {
-    passes(&mut project::cargo(&["deny", "--log-level", "error", "check", "bans", "licenses", "sources"]))
+    passes(&mut cargo_deny(&["--log-level", "error", "check", "bans", "licenses", "sources"])?)
+}
+
+/// Installs cargo-deny if it is missing, and returns its command. conda-forge's package spares a build of two minutes.
+fn cargo_deny(arguments: &[&str]) -> Result<Command> {
+    let mut command = project::cargo(&[&["deny"], arguments].concat());
+    if !setup::has(&[Group::Audit])?
+        && let Ok(dir) = conda::install("cargo-deny", &["cargo-deny>=0.19"])
+    {
+        command.env("PATH", env::join_paths(env::split_paths(&project::search_path()).chain([dir]))?);
+    } else {
+        setup::ensure(&[Group::Audit])?;
+    }
+    Ok(command)
 }
 
 /// The advisory database is downloaded. Without network access, a cached copy is used if there is one.
 fn advisories() -> Result<()> {
-    let online = passes(&mut project::cargo(&["deny", "check", "advisories"]));
+    let online = passes(&mut cargo_deny(&["check", "advisories"])?);
     let Err(error) = online else { return Ok(()) };
     if !error.to_string().contains("failed to fetch advisory database") {
         return Err(error);
     }
     // An earlier run may have left a copy.
-    match passes(&mut project::cargo(&["deny", "--offline", "check", "advisories"])) {
+    match passes(&mut cargo_deny(&["--offline", "check", "advisories"])?) {
         Err(error) if error.to_string().contains("advisory-db") => Err(Unreachable.into()),
         result => result,
     }

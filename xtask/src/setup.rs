@@ -35,6 +35,7 @@ pub(crate) fn run() -> Result<()> {
         Group::Vm,
         Group::Docker,
         Group::Check,
+        Group::Audit,
     ])
 }
 

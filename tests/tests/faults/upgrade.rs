@@ -22,7 +22,7 @@ const DOWNGRADE_TIME: Duration = Duration::from_millis(500);
 const SPOOFED: u32 = 1000;
 
 /// The binary with a different ABI and with failpoints.
-pub(crate) fn next() -> PathBuf {
+fn next() -> PathBuf {
     let next = env::var_os("OVERLAY_BIN_NEXT");
     next.expect(
         "OVERLAY_BIN_NEXT does not name a binary with a different ABI; run the tests with `cargo xtask test`",

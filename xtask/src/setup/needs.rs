@@ -55,8 +55,10 @@ pub(crate) enum Group {
     Applications,
     /// Docker engines and the programs in their containers.
     Docker,
-    /// The dependency audit, and the type check of the page's script.
+    /// The type check of the page's script.
     Check,
+    /// The dependency audit.
+    Audit,
 }
 
 /// Debian packages whose commands the project calls. A lab finds no others, except the essential ones.
@@ -275,7 +277,7 @@ pub(crate) fn missing(groups: &[Group]) -> Result<Missing> {
     if groups.contains(&Group::Analyzer) {
         missing.packages.extend(not_installed(&["python3-venv"])?);
     }
-    if groups.contains(&Group::Check) && project::find_command(CARGO_DENY.name).is_none() {
+    if groups.contains(&Group::Audit) && project::find_command(CARGO_DENY.name).is_none() {
         missing.cargo.push(CARGO_DENY);
     }
     if groups.contains(&Group::Dist) && project::find_command(CARGO_CYCLONEDX.name).is_none() {

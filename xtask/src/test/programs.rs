@@ -28,7 +28,9 @@ pub(super) fn prepare(tier: Tier, options: &Options) -> Result<Programs> {
         Tier::Release => return release::programs(options.full),
         Tier::Booted => return booted::programs(),
         Tier::Conformance => return conformance::programs(),
-        Tier::Faults => programs.push(("OVERLAY_BIN_NEXT", build::next()?)),
+        Tier::Faults if !options.selection().is_part_of_ci() => {
+            programs.push(("OVERLAY_BIN_NEXT", build::next()?));
+        }
         Tier::Hosts => programs.push((HOST_SOFTWARE, host_software::unpack()?)),
         Tier::Cni => programs.push(("OVERLAY_RUNTIMES_DIR", runtimes::unpack()?)),
         Tier::Docker => {

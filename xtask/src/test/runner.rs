@@ -72,7 +72,7 @@ impl Runner<'_> {
         };
         ok_or_count(outcome, tier.name(), &mut count);
         if tier == Tier::Bench {
-            let outcome = vm::count::check_budget(&mut count);
+            let outcome = vm::count::check_budget(options.selection().counted_modes(), &mut count);
             ok_or_count(outcome, tier.name(), &mut count);
         }
         if tier == Tier::Hosts && options.full {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use overlay_lab::Release;
 
 use super::{filters::Filters, tier::Tier};
-use crate::setup::Group;
+use crate::{setup::Group, vm::count::BUDGETED};
 
 /// The netns modules of the quick selection: one for each main feature. None of them needs tshark or a multicast daemon.
 const QUICK_NETNS: [&str; 11] = [
@@ -27,9 +27,8 @@ const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
-const CI_DOCKER: [&str; 14] = [
+const CI_DOCKER: [&str; 13] = [
     "differential::",
-    "machine::",
     "operation::",
     "plain::",
     "plugin::",
@@ -55,6 +54,8 @@ const SWITCHED_NETNS: [&str; 3] = [
 pub(super) const CI_SEEDS: u64 = 100;
 /// CI runs its encryption tests in one VM, where they share verified programs.
 pub(super) const CI_ENCRYPTION_KERNEL: &str = "6.12";
+/// CI counts the instructions of the default path. Each further mode takes minutes under emulation.
+const CI_COUNTED_MODES: [&str; 1] = ["ours"];
 /// The seed of CI's fuzzing, so that an unrelated change cannot fail it.
 pub(super) const CI_SEED: u64 = 1;
 /// The tests that run an older release. CI builds only the latest one.
@@ -77,16 +78,22 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Encryption, "joined::"),
     (Tier::Encryption, "nat::"),
     (Tier::Encryption, "sites::"),
+    (Tier::Encryption, "two_hosts_"),
     (Tier::Encryption, "wire::"),
     // A cluster with the maximum number of endpoints takes minutes of CPU time.
     (Tier::Cluster, "full::"),
-    // Each keeps the CPUs busy for a minute or more.
+    // Each keeps the CPUs busy for half a minute or more.
     (Tier::Cluster, "churn::"),
     (Tier::Cluster, "perf::"),
     (Tier::Cluster, "propagation::"),
+    (Tier::Cluster, "dns::load::"),
+    (Tier::Cluster, "names::every_command_"),
+    (Tier::Hosts, "random::"),
+    // The tier `faults` also kills agents under traffic.
+    (Tier::Cluster, "killed::"),
     // The simulator has the same histories.
     (Tier::Cluster, "deletions::"),
-    (Tier::Cluster, "absence::a_host_is_dead"),
+    (Tier::Cluster, "absence::"),
     // Each fault takes seconds to diagnose and to cure. CI keeps `check` and the stages of `explain`.
     (Tier::Cluster, "faults::caveats::"),
     (Tier::Cluster, "faults::remedies::"),
@@ -97,9 +104,11 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Netns, "translation::shapes::no_generated"),
     // These need the NICs of the tier `vm`.
     (Tier::Netns, "nics::"),
-    // Slow variations of `restart::` over IPv4, and of `upgrade::an_upgrade_killed_at_any_step`.
+    // Slow variations of `restart::` over IPv4, and of `growth::growing_maps`.
     (Tier::Netns, "families::agent_restarts_without_packet_loss_over_ipv6"),
-    (Tier::Faults, "upgrade::an_upgrade_and_a_downgrade"),
+    (Tier::Faults, "growth::programs::"),
+    // These need a second build, with the next ABI version. The tier `compat` upgrades from the latest release.
+    (Tier::Faults, "upgrade::"),
 ];
 
 /// The tests of one run.
@@ -125,6 +134,16 @@ impl Selection {
         }
     }
 
+    /// Whether the selection leaves out what CI has no time for.
+    pub(super) fn is_part_of_ci(self) -> bool {
+        matches!(self, Self::Quick | Self::Rest)
+    }
+
+    /// The modes whose instructions the tier `bench` counts.
+    pub(super) fn counted_modes(self) -> &'static [&'static str] {
+        if self.is_part_of_ci() { &CI_COUNTED_MODES } else { &BUDGETED }
+    }
+
     /// What must be installed.
     pub(super) fn needs(self) -> Vec<Group> {
         self.tiers().into_iter().flat_map(|tier| self.needs_of(tier)).collect()
@@ -139,7 +158,7 @@ impl Selection {
     /// The tests of a tier that run.
     pub(super) fn filters(self, tier: Tier) -> Filters {
         let mut filters = self.share(tier);
-        if matches!(self, Self::Quick | Self::Rest) {
+        if self.is_part_of_ci() {
             let with_older = WITH_OLDER_RELEASE.into_iter().map(|(of, test, _)| (of, test));
             let left_out = with_older.chain(NOT_IN_CI.iter().copied()).filter(|(of, _)| *of == tier);
             filters.skip.extend(left_out.map(|(_, test)| test));
@@ -149,7 +168,7 @@ impl Selection {
 
     /// The older releases whose binaries some of those tests need.
     pub(super) fn older_releases(self, tier: Tier) -> BTreeSet<Release> {
-        if matches!(self, Self::Quick | Self::Rest) {
+        if self.is_part_of_ci() {
             return BTreeSet::new();
         }
         WITH_OLDER_RELEASE.into_iter().filter(|(of, ..)| *of == tier).map(|(.., release)| release).collect()

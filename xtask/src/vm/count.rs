@@ -56,7 +56,7 @@ const NIC_MODES: [&str; 8] = ["hosts", "routed", "redirect", "headers", "bridge"
 /// The modes that count one node alone. They need NICs, and have workloads of their own.
 const FORWARDING: [&str; 5] = ["nodeport", "nodeport-tc", "nodeport-xdp", "kube-proxy", "kube-proxy-nft"];
 /// The modes that have a budget.
-const BUDGETED: [&str; 3] = ["ours", "netkit", "nftables"];
+pub(crate) const BUDGETED: [&str; 3] = ["ours", "netkit", "nftables"];
 /// The workloads of the project's own client and server.
 const OWN: [&str; 4] = ["rr", "udp-rr", "crr", "stream"];
 /// The default workloads with NICs.
@@ -176,16 +176,20 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Compares overlay's counts on the newest kernel with the budget.
-pub(crate) fn check_budget(total: &mut Count) -> Result<()> {
+/// Compares the counts of some modes on the newest kernel with the budget.
+pub(crate) fn check_budget(modes: &[&str], total: &mut Count) -> Result<()> {
     if std::env::consts::ARCH != "x86_64" {
         total.skip("count", "the VMs need an x86-64 host");
         return Ok(());
     }
     let options = Options::try_parse_from(["count"]).context("cannot parse the default options")?;
     let [program] = build::bench_programs(["paths"])?;
-    let counted = count_on_kernels(&[NEWEST], &BUDGETED, &program, &options)?;
-    let lines = Costs::read()?.compare(&costs(&counted));
+    let counted = count_on_kernels(&[NEWEST], modes, &program, &options)?;
+    let mut budgets = Costs::read()?;
+    for operations in budgets.operations.values_mut() {
+        operations.retain(|name, _| name.split(' ').next().is_some_and(|mode| modes.contains(&mode)));
+    }
+    let lines = budgets.compare(&costs(&counted));
     for line in budget::table(&lines) {
         println!("{line}");
     }

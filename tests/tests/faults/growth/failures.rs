@@ -12,7 +12,6 @@ use crate::{
     agents::{assert_healthy, host_programs},
     child::Agent,
     figures::Row,
-    upgrade::next,
 };
 
 /// The steps of a growth at which the agent may kill itself, and whether the larger maps are in place by then.
@@ -51,9 +50,9 @@ fn finish(lab: &Lab, load: Load, fault: &str, times: usize) {
     assert_connected(container(lab, "a"), container(lab, "b"));
 }
 
-/// A lab whose first host has the binary with failpoints. No agent runs.
-fn lab_with_failpoints(name: &str) -> (Lab, Load) {
-    let mut lab = lab(name, |lab| lab.hosts[0].overlay = next());
+/// A lab under load, in which no agent runs.
+fn stopped_lab(name: &str) -> (Lab, Load) {
+    let mut lab = lab(name, |_| ());
     let load = Load::start(&lab, "a", "b").expect("a load");
     lab.hosts.iter_mut().for_each(|host| host.stop_agent().expect("stopped"));
     (lab, load)
@@ -61,7 +60,7 @@ fn lab_with_failpoints(name: &str) -> (Lab, Load) {
 
 #[test]
 fn a_growth_killed_at_any_step_loses_no_packet() {
-    let (mut lab, load) = lab_with_failpoints("growkill");
+    let (mut lab, load) = stopped_lab("growkill");
     lab.hosts[0].start_agent().expect("started");
     for (step, is_in_place) in STEPS {
         let programs = host_programs(&lab.hosts[0]);
@@ -85,7 +84,7 @@ fn a_growth_killed_at_any_step_loses_no_packet() {
 
 #[test]
 fn a_growth_that_fails_at_the_last_link_is_undone() {
-    let (mut lab, load) = lab_with_failpoints("growundo");
+    let (mut lab, load) = stopped_lab("growundo");
     let host = &lab.hosts[0];
     let mut agent = Agent::spawn(host, "export OVERLAY_FAIL_AT=growth-last-swap");
     agent.wait(host, TIMEOUT).expect("it runs");
