@@ -7,6 +7,7 @@
 //! The agent watches netlink for changes to devices, addresses, routes and neighbours. Changes are debounced for 20 ms,
 //! but a deleted device is handled at once. After lost messages the agent reads everything again.
 
+mod changes;
 mod clock;
 mod configure;
 mod control;

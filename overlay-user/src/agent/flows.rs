@@ -1,5 +1,6 @@
 //! Turns the events of the programs into the history of flows, and times the recording of allowed connections.
 
+mod former_addresses;
 mod frames;
 mod names;
 
@@ -26,7 +27,7 @@ use overlay_util::throttle::Throttle;
 use tokio::time::sleep;
 
 pub(super) use self::names::Names;
-use self::{frames::Frames, names::RuleNames};
+use self::{former_addresses::FormerAddresses, frames::Frames, names::RuleNames};
 use super::clock::unix_time;
 use crate::flows::{
     history::History,
@@ -102,6 +103,7 @@ struct Key {
 pub(super) struct Flows {
     history: History<Group, Arc<Key>>,
     pub(super) frames: Frames,
+    pub(super) former_addresses: FormerAddresses,
     rules: RuleNames,
     vxlan_port: u16,
     /// The start and the end of the current recording.
@@ -117,6 +119,7 @@ impl Flows {
         Self {
             history,
             frames: Frames::default(),
+            former_addresses: FormerAddresses::default(),
             rules: RuleNames::default(),
             vxlan_port,
             recording: None,
@@ -132,9 +135,12 @@ impl Flows {
         table: Option<&ConnectionTable>,
     ) {
         let Some(cluster) = state.cluster() else { return };
-        let names = Names::new(cluster, installed);
+        let (names, now) = (Names::new(cluster, installed), Instant::now());
         for event in events {
             self.add_one(event, state, &names, table);
+            if event.header.event.has(Event::DROPPED) {
+                self.former_addresses.record_drop(Ifindex(event.header.ifindex), &event.frame, &names, now);
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, net::IpAddr};
 
-use etherparse::{EtherType, LaxNetSlice, LaxSlicedPacket};
+use etherparse::{EtherType, LaxNetSlice, LaxSlicedPacket, icmpv6::TYPE_NEIGHBOR_SOLICITATION};
 use overlay_common::{
     header::{Eth, Header as _, protocol},
     icmp,
@@ -10,7 +10,7 @@ use overlay_common::{
 
 /// The UDP and the VXLAN header.
 const TUNNEL_HEADERS: usize = 16;
-/// The header of an ICMP error, which the quoted packet follows.
+/// The ICMP header. The quoted packet of an error, or the target of a solicitation, follows it.
 const ICMP_HEADER: usize = 8;
 
 /// The kind of a packet.
@@ -92,6 +92,17 @@ impl Packet {
         };
         let is_related = is_later || is_error;
         (Self { protocol: Protocol::Ip(number), ips: Some(ips), ports, is_related, vtep: None }, transport)
+    }
+
+    /// The address that the sender of a frame tries to reach. For a neighbour solicitation, that is the target.
+    pub(crate) fn target(frame: &[u8]) -> Option<IpAddr> {
+        let (packet, transport) = Self::read_outer(frame);
+        match (packet.protocol, transport) {
+            (Protocol::Ip(protocol::ICMPV6), [TYPE_NEIGHBOR_SOLICITATION, ..]) => {
+                transport.get(ICMP_HEADER..)?.first_chunk::<16>().copied().map(IpAddr::from)
+            }
+            _ => packet.ips.map(|[_, destination]| destination),
+        }
     }
 
     /// The request that a RST or an ICMP error refuses; `None` for another error, such as one about the MTU.

@@ -34,6 +34,7 @@ mod rotation;
 mod routes;
 mod secrets;
 mod site;
+mod stale_address;
 mod state_loss;
 mod tokens;
 mod ui;

@@ -10,13 +10,10 @@ use std::{
 
 use arcstr::ArcStr;
 use overlay_common::{MacAddr, arp, nd};
-use overlay_model::{
-    cluster::{Cluster, Endpoint},
-    datapath::Datapath,
-    tables::{event::Event, state::State},
-};
+use overlay_model::{cluster::Endpoint, datapath::Datapath, tables::state::State};
 
 use super::Endpoints;
+use crate::agent::changes::EndpointChange;
 
 /// How long a neighbour cache may keep the MAC address of a released address.
 const MAX_AGE: Duration = Duration::from_mins(10);
@@ -40,8 +37,8 @@ pub(in crate::agent) struct Moved {
 }
 
 impl FormerMacs {
-    /// Records changed endpoints, given as (before, after), and returns the moved addresses.
-    fn change(&mut self, changes: &[(Option<&Endpoint>, Option<&Endpoint>)], now: Instant) -> Vec<Moved> {
+    /// Records changed endpoints, and returns the moved addresses.
+    fn change(&mut self, changes: &[EndpointChange<'_>], now: Instant) -> Vec<Moved> {
         let key = |endpoint: &Endpoint, ip: IpAddr| (endpoint.network.clone(), ip);
         // One change can move an address between endpoints, so record all releases first.
         for before in changes.iter().filter_map(|(before, _)| *before) {
@@ -78,23 +75,9 @@ impl Moved {
 }
 
 impl Endpoints {
-    /// The addresses whose MAC address an event is about to change.
-    pub(in crate::agent) fn find_moves(&mut self, event: &Event, state: &State) -> Vec<Moved> {
-        let Some(before) = state.cluster() else { return Vec::new() };
-        let changes: Vec<_> = match event {
-            Event::Endpoints(changes) => {
-                changes.iter().map(|(id, after)| (before.endpoints.get(id), after.as_ref())).collect()
-            }
-            Event::Cluster(after) => differing(before, after),
-            Event::Services(_)
-            | Event::Policies(_)
-            | Event::Pods(_)
-            | Event::SourceFailed(_)
-            | Event::Underlay(_)
-            | Event::PortUp { .. }
-            | Event::PortDown { .. } => return Vec::new(),
-        };
-        self.former_macs.change(&changes, Instant::now())
+    /// The addresses that get another MAC address by these changes.
+    pub(in crate::agent) fn find_moves(&mut self, changes: &[EndpointChange<'_>]) -> Vec<Moved> {
+        self.former_macs.change(changes, Instant::now())
     }
 }
 
@@ -116,19 +99,9 @@ pub(in crate::agent) fn announce_moves(moved: &[Moved], state: &State, datapath:
     }
 }
 
-/// The endpoints that differ between two clusters, as (before, after).
-fn differing<'c>(
-    before: &'c Cluster,
-    after: &'c Cluster,
-) -> Vec<(Option<&'c Endpoint>, Option<&'c Endpoint>)> {
-    let left = before.endpoints.iter().map(|(id, was)| (Some(was), after.endpoints.get(id)));
-    let new = after.endpoints.iter().filter(|(id, _)| !before.endpoints.contains_key(id));
-    left.filter(|(was, is)| was != is).chain(new.map(|(_, is)| (None, Some(is)))).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use overlay_model::cluster::sample;
+    use overlay_model::cluster::{Cluster, sample};
 
     use super::*;
 

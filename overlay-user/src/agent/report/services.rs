@@ -5,11 +5,10 @@ use std::{
     net::IpAddr,
 };
 
-use overlay_api::types::{BackendInfo, BackendState, PortInfo, Problem, ServiceInfo};
+use overlay_api::types::{BackendInfo, BackendState, PortInfo, ServiceInfo};
 use overlay_model::{
     cluster::{Cluster, Endpoint, EndpointId, Frontend, NamedBackends, Service, ServiceId, ServicePort},
     datapath::Flows,
-    problem::ExtendedCode,
     tables::state::State,
 };
 
@@ -36,13 +35,10 @@ pub(in crate::agent) fn services(
 }
 
 /// A note for each name of a backend that several containers have.
-pub(in crate::agent) fn ambiguous_backends(state: &State) -> Vec<Problem> {
+pub(in crate::agent) fn ambiguous_backends(state: &State) -> Vec<String> {
     let Some(cluster) = state.cluster() else { return Vec::new() };
     let named = NamedBackends::of(&cluster.services).found_in(cluster);
-    let code = ExtendedCode::AmbiguousBackend;
-    let note =
-        |message| Problem { code: code.as_str().into(), alias: None, message, fix: code.remedy().into() };
-    cluster.services.iter().flat_map(|(id, service)| named.ambiguities(id, service)).map(note).collect()
+    cluster.services.iter().flat_map(|(id, service)| named.ambiguities(id, service)).collect()
 }
 
 fn info(

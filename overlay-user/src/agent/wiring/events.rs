@@ -1,6 +1,6 @@
 //! Reacts to events from the engine, from netlink and from multicast snooping.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use overlay_host::netlink::watch::Change;
 use overlay_model::{
@@ -9,7 +9,7 @@ use overlay_model::{
 };
 
 use super::{Agent, Update};
-use crate::agent::{endpoints::announce_moves, multicast};
+use crate::agent::{changes::endpoint_changes, endpoints::announce_moves, multicast};
 
 impl Agent {
     /// Handles the result of [`Events::next`](crate::engine::Events::next).
@@ -32,7 +32,11 @@ impl Agent {
         let event = self.recovery.check(event, &self.state);
         log(&event, &self.state);
         self.health.record_event(self.state.cluster(), &event);
-        let moved = self.endpoints.find_moves(&event, &self.state);
+        let mut moved = Vec::new();
+        if let Some(changes) = self.state.cluster().and_then(|before| endpoint_changes(before, &event)) {
+            moved = self.endpoints.find_moves(&changes);
+            self.flows.former_addresses.change(&changes, Instant::now());
+        }
         let update = self.update_of(&event);
         if update == Update::Cluster {
             self.replace_cluster(event).await;

@@ -49,6 +49,14 @@ impl Agent {
         )
     }
 
+    /// Describes the former addresses of containers to which local clients still send.
+    pub(super) fn stale_addresses(&self) -> Vec<String> {
+        let Some(cluster) = self.state.cluster() else { return Vec::new() };
+        self.flows
+            .former_addresses
+            .in_use(&flows::Names::new(cluster, self.reconciler.installed()), Instant::now())
+    }
+
     /// Makes the ports track their connections for as long as the recording lasts.
     pub(in crate::agent) fn sync_recording(&mut self) {
         if self.state.set_recording(self.flows.check_recording(Instant::now())) {

@@ -9,7 +9,7 @@ use overlay_api::{
 use overlay_bpf::{ABI_VERSION, Bpf};
 use overlay_model::{
     paths::state::losses,
-    problem::{Problem, ProblemCode, Setup, Severity},
+    problem::{ExtendedCode, Problem, ProblemCode, Setup, Severity},
 };
 
 use super::Agent;
@@ -25,6 +25,16 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 fn as_problem(report: &types::Problem) -> Option<Problem> {
     let code = ProblemCode::ALL.into_iter().find(|code| code.as_str() == report.code)?;
     (code.severity() != Severity::Note).then(|| Problem::new(code, &report.message).with_fix(&report.fix))
+}
+
+/// Gives each message a code and the code's remedy.
+fn extended(code: ExtendedCode, messages: Vec<String>) -> impl Iterator<Item = types::Problem> {
+    messages.into_iter().map(move |message| types::Problem {
+        code: code.as_str().into(),
+        alias: None,
+        message,
+        fix: code.remedy().into(),
+    })
 }
 
 impl Agent {
@@ -70,7 +80,8 @@ impl Agent {
                 .filter(|note| as_problem(note).is_none())
                 .cloned()
                 .chain(own_notes)
-                .chain(report::ambiguous_backends(state))
+                .chain(extended(ExtendedCode::AmbiguousBackend, report::ambiguous_backends(state)))
+                .chain(extended(ExtendedCode::StaleAddress, self.stale_addresses()))
                 .collect(),
             programs: programs
                 .into_iter()

@@ -6,7 +6,7 @@ use super::{ComposeLab, example, run_cases};
 
 #[test]
 fn a_container_returns_at_its_address() -> Result<()> {
-    run_cases("addresses", &[("alone", alone), ("together", together)])
+    run_cases("addresses", &[("alone", alone), ("together", together), ("remote client", remote_client)])
 }
 
 /// Starts the README's project on the first host. Its containers stop at once.
@@ -68,4 +68,22 @@ fn together(site: &ComposeLab) -> Result<()> {
         ensure!(!db.contains(&web[0]), "db has the address of web");
     }
     Ok(())
+}
+
+/// A booting Docker engine before version 29 does not tell the driver which container it starts.
+fn remote_client(site: &ComposeLab) -> Result<()> {
+    up(site, "")?;
+    let before = addresses(site, "db")?;
+    site.sh(1, "docker compose up -d --no-deps web")?;
+    let connect = format!("docker exec shop-web-1 busybox nc -w 1 {} 6379 && echo db is reached", before[0]);
+    site.prints(1, &connect, "db is reached")?;
+    site.restart_engine(0, &[])?;
+    wait_named(site)?;
+    let after = addresses(site, "db")?;
+    let expected = if after == before {
+        "db is reached".to_owned()
+    } else {
+        format!("has moved from {} to {}", before[0], after[0])
+    };
+    site.prints(1, &format!("{connect} || overlay status -o json"), &expected)
 }

@@ -19,6 +19,7 @@ impl<A: AgentApi> Driver<A> {
     /// The name of the container that asks for an address of a pool, or of another replica of its Compose service. `None` if
     /// unrelated containers start together, or if the engine is booting, when it serves no API.
     pub(crate) async fn requester(&self, pool: IpNet) -> Option<String> {
+        // A booting engine accepts requests but does not answer them, so each address would wait for the timeout.
         self.snapshot.host_events.current()?;
         timeout(LIST_TIMEOUT, self.find_requester(pool)).await.ok()?.ok()?
     }
