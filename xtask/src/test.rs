@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn only_tiers_with_a_command_line_get_arguments() {
-        assert_eq!(options("--rest").arguments(Tier::Sim), ["--seeds", "100"]);
+        assert_eq!(options("--rest").arguments(Tier::Sim), ["--seeds", "50"]);
         assert_eq!(options("--rest").arguments(Tier::Fuzz), ["--seed", "1"]);
         assert!(options("--rest").arguments(Tier::Netns).is_empty());
         assert!(options("--full").arguments(Tier::Sim).is_empty());

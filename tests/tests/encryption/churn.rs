@@ -21,28 +21,44 @@ use crate::{
 /// A short-lived network.
 const BRIEF: &str = "brief";
 
-/// No plaintext of the encrypted network appears on the underlay during churn.
+/// A named change of the lab.
+type Step = (&'static str, fn(&mut Lab));
+
 #[test]
 fn no_plaintext_on_the_underlay() {
-    let lab = &mut hosts("churn");
+    let steps: [Step; 3] = [
+        ("containers", |lab| reattach_a_container(lab)),
+        ("networks", |lab| create_and_delete_a_network(lab)),
+        ("devices and agents", delete_devices_and_kill_agents),
+    ];
+    assert_no_plaintext("churn", &steps);
+}
+
+#[test]
+fn a_new_host_causes_no_plaintext() {
+    assert_no_plaintext("newhost", &[("a new host", a_host_joins_with_a_new_key)]);
+}
+
+/// Asserts that no plaintext of the encrypted network appears on the underlay during the steps, and that the network works afterwards.
+fn assert_no_plaintext(name: &str, steps: &[Step]) {
+    let lab = &mut hosts(name);
     wait_together(lab);
     let found = capture_during(lab, ["a", "b"], |_| thread::sleep(Duration::from_secs(1)));
     let mut sent = CLASSES.iter().filter(|class| !NOT_FLOODED.contains(class));
     assert!(sent.all(|class| found[class] > 0), "control: {found:?}");
+    let start = Instant::now();
+    // Under emulation the steps take minutes, and a silent VM counts as hung.
+    let report = |step| figure("churn", step, format!("done after {:.0?}", start.elapsed()));
     let found = capture_during(lab, ["c", "d"], |lab| {
-        let start = Instant::now();
-        // Under emulation the steps take minutes, and a silent VM counts as hung.
-        let report = |step| figure("churn", step, format!("done after {:.0?}", start.elapsed()));
-        reattach_a_container(lab);
-        create_and_delete_a_network(lab);
-        report("containers and networks");
-        delete_devices_and_kill_agents(lab);
-        report("devices and agents");
-        a_host_joins_with_a_new_key(lab);
-        report("a new host");
+        for (step, change) in steps {
+            change(lab);
+            report(*step);
+        }
     });
+    report("the last key rotation");
     assert!(found.values().all(|count| *count == 0), "{found:?}");
     wait_together(lab);
+    report("the recovery");
 }
 
 /// Searches the underlay for markers while one container floods another, the keys rotate and `churn` runs.

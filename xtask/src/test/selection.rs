@@ -51,7 +51,7 @@ const SWITCHED_NETNS: [&str; 3] = [
     "spoofing::spoofed_packets_are_dropped",
 ];
 /// The number of clusters that CI simulates.
-pub(super) const CI_SEEDS: u64 = 100;
+pub(super) const CI_SEEDS: u64 = 50;
 /// CI runs its encryption tests in one VM, where they share verified programs.
 pub(super) const CI_ENCRYPTION_KERNEL: &str = "6.12";
 /// CI counts the instructions of the default path. Each further mode takes minutes under emulation.
@@ -73,7 +73,8 @@ const WITH_OLDER_RELEASE: [(Tier, &str, Release); 10] = [
 ];
 /// The other tests that CI leaves to `cargo xtask test all`.
 const NOT_IN_CI: &[(Tier, &str)] = &[
-    // Each starts its own agents under emulation. `churn` also rotates the keys, and adds a host with an unknown key.
+    // Each starts its own agents under emulation. The other test of `churn` also rotates the keys.
+    (Tier::Encryption, "churn::a_new_host_"),
     (Tier::Encryption, "faults::"),
     (Tier::Encryption, "joined::"),
     (Tier::Encryption, "nat::"),

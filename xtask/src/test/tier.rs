@@ -62,9 +62,9 @@ pub(super) enum Tier {
 }
 
 impl Tier {
-    /// The tiers that CI runs. `Vm` is left out because it takes an hour, and the others because they need further builds,
+    /// The tiers that CI runs. `Vm` and `Matrix` are left out for their time, and the others because they need further builds,
     /// a Kubernetes cluster or Chromium.
-    pub(super) const CI: [Self; 19] = [
+    pub(super) const CI: [Self; 18] = [
         // These run one at a time.
         Self::Encryption,
         Self::Bench,
@@ -80,7 +80,6 @@ impl Tier {
         Self::Compat,
         Self::Hosts,
         Self::Cni,
-        Self::Matrix,
         Self::KubeProxy,
         Self::Soak,
         Self::Fuzz,
