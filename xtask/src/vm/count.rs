@@ -186,8 +186,9 @@ pub(crate) fn check_budget(modes: &[&str], total: &mut Count) -> Result<()> {
     let [program] = build::bench_programs(["paths"])?;
     let counted = count_on_kernels(&[NEWEST], modes, &program, &options)?;
     let mut budgets = Costs::read()?;
+    let is_left_out = |mode: &str| BUDGETED.contains(&mode) && !modes.contains(&mode);
     for operations in budgets.operations.values_mut() {
-        operations.retain(|name, _| name.split(' ').next().is_some_and(|mode| modes.contains(&mode)));
+        operations.retain(|name, _| !name.split(' ').next().is_some_and(is_left_out));
     }
     let lines = budgets.compare(&costs(&counted));
     for line in budget::table(&lines) {
