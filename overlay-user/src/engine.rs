@@ -14,7 +14,7 @@ mod types;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use overlay_api::server::{ApiError, ApiResult, Edit};
+use overlay_api::server::{ApiError, ApiResult, Edit, EditOptions};
 use overlay_model::{
     cluster::{Cluster, EndpointId, SourceError},
     config::{self, Config},
@@ -154,7 +154,7 @@ pub(crate) trait Engine: Send + Sync {
     }
 
     /// Explains how to make an edit by other means.
-    fn refuse_edit(&self, _edit: Edit, _cluster: Option<&Cluster>) -> ApiError {
+    fn refuse_edit(&self, _edit: Edit, _options: EditOptions, _cluster: Option<&Cluster>) -> ApiError {
         self.unsupported(Feature::Store)
     }
 

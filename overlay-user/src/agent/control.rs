@@ -137,7 +137,7 @@ impl Control for Handle {
         self.admit(&mut edit, options).await?;
         let engine = self.engine().await;
         let Some(store) = engine.store() else {
-            return Err(engine.refuse_edit(edit, self.agent.lock().await.state.cluster()));
+            return Err(engine.refuse_edit(edit, options, self.agent.lock().await.state.cluster()));
         };
         let before = if let Edit::UpdateNetwork(name, _) = &edit {
             self.agent.lock().await.state.network(name).ok().cloned()
@@ -150,7 +150,7 @@ impl Control for Handle {
         if !was_waiting {
             drop(timeout(LOAD_TIMEOUT, self.lock_when_loaded(|agent| agent.reconciler.is_waiting())).await);
         }
-        let mut edited = self.edited(edit).await?;
+        let mut edited = self.edited(edit, options).await?;
         if let (Some(before), Edited::Network(info)) = (before, &mut edited) {
             networks::note_restarts(&self.agent.lock().await.state, &before, info);
         }
@@ -267,7 +267,7 @@ impl Control for Handle {
     }
 
     async fn published(&self) -> ApiResult<Vec<PublishedInfo>> {
-        Ok(self.published_ports(..).await)
+        Ok(self.published_ports(|_| true).await)
     }
 
     async fn nodes(&self) -> ApiResult<Vec<NodeInfo>> {

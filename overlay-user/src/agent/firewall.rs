@@ -192,22 +192,24 @@ impl Firewall {
         )))
     }
 
-    /// Checks that this host could publish a service on a new port.
-    pub(super) fn check_port(
+    /// Checks that this host could publish a service on these ports.
+    pub(super) fn check_ports(
         &mut self,
-        at: NodePort,
-        to: &Published,
+        ports: &[(NodePort, Published)],
         state: &State,
         bindings: &Bindings,
         health: &mut Health,
     ) -> ApiResult<()> {
-        let cluster = state.cluster().filter(|cluster| !cluster.published.contains_key(&at));
-        let Some(port) = cluster.and_then(|cluster| cluster.published_frontend(at, to)) else {
+        let Some(cluster) = state.cluster() else { return Ok(()) };
+        let new = ports.iter().filter(|(at, _)| !cluster.published.contains_key(at));
+        let frontends: Vec<_> = new.filter_map(|(at, to)| cluster.published_frontend(*at, to)).collect();
+        if frontends.is_empty() {
             return Ok(());
-        };
-        let acquired =
-            self.ports.acquire(&port, bindings).map_err(|conflict| ports::explain(at, &conflict, state));
-        // This is only a check, so the port is released again.
+        }
+        let acquired = frontends.iter().try_for_each(|port| {
+            self.ports.acquire(port, bindings).map_err(|conflict| ports::explain(port.at, &conflict, state))
+        });
+        // This is only a check, so the ports are released again.
         self.ports.sync(self.applied.is_none().then_some(&*self.kernel), state, bindings, health);
         acquired.map_err(|reason| ApiError::conflict(reason.to_string()))
     }

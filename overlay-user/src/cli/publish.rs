@@ -2,9 +2,10 @@
 
 use std::slice;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use overlay_api::{
     client::{ATTACH_TIMEOUT, Client},
+    server::EditOptions,
     types::{PublishedCreate, PublishedInfo},
 };
 
@@ -17,25 +18,41 @@ use super::{
 
 pub(super) async fn run(client: &Client, command: &Publish) -> Result<String> {
     match command {
-        Publish::Add(PublishAdd { port, service, output }) => {
-            let create = PublishedCreate {
-                port: port.port,
-                protocol: port.protocol.to_string(),
-                service: service.clone(),
-                target: Some(port.target),
-                managed: false,
-                mesh_vni: None,
-                foreign_subnets: Vec::new(),
-            };
-            let created: PublishedInfo = client.post("/v1/published", &create, &[], ATTACH_TIMEOUT).await?;
-            render(*output, &created, |created| published(slice::from_ref(created)))
-        }
+        Publish::Add(args) => add(client, args).await,
         Publish::List(output) => resource::list(client, "/v1/published", *output, published).await,
         Publish::Delete { port, output } => {
-            let id = port.to_string();
-            resource::delete(client, "/v1/published", &id, *output).await
+            resource::delete(client, "/v1/published", &port.id(), *output).await
         }
     }
+}
+
+async fn add(client: &Client, PublishAdd { port: range, service, output }: &PublishAdd) -> Result<String> {
+    let (first, last) = (range.first(), range.last());
+    let create = PublishedCreate {
+        port: first.port,
+        protocol: first.protocol.to_string(),
+        service: service.clone(),
+        target: Some(first.target),
+        managed: false,
+        mesh_vni: None,
+        foreign_subnets: Vec::new(),
+    };
+    if first == last {
+        let created: PublishedInfo = client.post("/v1/published", &create, &[], ATTACH_TIMEOUT).await?;
+        return render(*output, &created, |created| published(slice::from_ref(created)));
+    }
+    let path = EditOptions::range(last.port, last.target).append_to("/v1/published");
+    let created: PublishedInfo = client.post(&path, &create, &[], ATTACH_TIMEOUT).await?;
+    let mut ports: Vec<PublishedInfo> = client.get("/v1/published").await?;
+    ports
+        .retain(|port| port.service == created.service && port.id.parse().is_ok_and(|at| range.contains(at)));
+    // An agent before 0.5.0 ignores the query.
+    ensure!(
+        ports.len() == range.ports().len(),
+        "the agent has published only port {}; upgrade the agent to 0.5.0, and repeat the command",
+        created.id
+    );
+    render(*output, &ports, |ports| published(ports))
 }
 
 pub(super) fn published(ports: &[PublishedInfo]) -> String {

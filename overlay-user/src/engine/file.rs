@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
-use overlay_api::server::{ApiError, ApiResult, Edit};
+use overlay_api::server::{ApiError, ApiResult, Edit, EditOptions};
 use overlay_model::{
     cluster::{Cluster, error::MembershipError as EditError, policy_block},
     config::{self, Config},
@@ -97,8 +97,8 @@ impl Engine for FileEngine {
         self.lacks_former_backends
     }
 
-    fn refuse_edit(&self, edit: Edit, cluster: Option<&Cluster>) -> ApiError {
-        match instructions(edit, cluster) {
+    fn refuse_edit(&self, edit: Edit, options: EditOptions, cluster: Option<&Cluster>) -> ApiError {
+        match instructions(edit, options, cluster) {
             Ok(text) => ApiError::conflict(format!("engine \"file\" is read-only; {text}")),
             Err(invalid) => invalid,
         }
@@ -122,7 +122,7 @@ impl Engine for FileEngine {
 }
 
 /// How to make an edit in the cluster file. Fails if the file would not accept the result.
-fn instructions(edit: Edit, cluster: Option<&Cluster>) -> ApiResult<String> {
+fn instructions(edit: Edit, options: EditOptions, cluster: Option<&Cluster>) -> ApiResult<String> {
     Ok(match edit {
         Edit::CreateNetwork(create) => {
             let block = network::block(cluster, &create)?;
@@ -155,14 +155,13 @@ fn instructions(edit: Edit, cluster: Option<&Cluster>) -> ApiResult<String> {
             )
         }
         Edit::PublishPort(create) => {
-            let (at, to) = (request::node_port(&create)?, request::published(&create)?);
-            let line = cluster.map_or(Ok(String::new()), |cluster| published::line(cluster, at, &to))?;
+            let ports = request::published(&create, options)?;
+            let line = cluster.map_or(Ok(String::new()), |cluster| published::line(cluster, &ports))?;
             format!("to publish the service, write this in its [[service]] of the cluster file:\n\n{line}")
         }
         Edit::UnpublishPort(id) => {
-            let at = request::port_id(&id)?;
-            let service = published::service_at(cluster, at)?;
-            format!("remove port {at} from the `publish` of service {service} in the cluster file")
+            let service = published::service_at(cluster, request::port_id(&id)?)?;
+            format!("remove port {id} from the `publish` of service {service} in the cluster file")
         }
         Edit::PutPolicy(mut create) => {
             // Nodes before 0.5.0 would refuse a file with an open name.

@@ -6,13 +6,14 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay_api::{
-    server::{ApiError, ApiResult},
+    server::{ApiError, ApiResult, EditOptions},
     types::{EndpointAdd, NetworkCreate, NetworkUpdate, PublishedCreate},
 };
 use overlay_common::Vni;
 use overlay_model::cluster::{
     Cluster, EndpointRequest, Identity, InvalidPort, MAX_IPS, MAX_LABELS, Network, NodePort, Published,
-    ServicePort, check_name, error::MembershipError as EditError, network_block, parse_allowed_ip,
+    PublishedRange, ServicePort, check_name, error::MembershipError as EditError, network_block,
+    parse_allowed_ip,
 };
 
 pub(crate) use self::service::{
@@ -130,32 +131,42 @@ pub(crate) fn route_networks(id: &str) -> ApiResult<[&str; 2]> {
     })
 }
 
-/// Parses the ID of a published port.
-pub(crate) fn port_id(id: &str) -> ApiResult<NodePort> {
-    id.parse().map_err(|error: InvalidPort| ApiError::not_found(error.to_string()))
+/// Parses the ID of a published port or range.
+pub(crate) fn port_id(id: &str) -> ApiResult<PublishedRange> {
+    PublishedRange::parse_node_ports(id).map_err(|error| ApiError::not_found(error.to_string()))
 }
 
-/// The port that a request opens on every node.
-pub(crate) fn node_port(create: &PublishedCreate) -> ApiResult<NodePort> {
+/// The ports that a request opens on every node.
+pub(crate) fn port_range(create: &PublishedCreate, options: EditOptions) -> ApiResult<PublishedRange> {
     let invalid = |error: InvalidPort| ApiError::invalid(error.to_string());
-    let target = create.target.unwrap_or(create.port);
-    if create.port == 0 || target == 0 {
+    let (port, target) = (create.port, create.target.unwrap_or(create.port));
+    if port == 0 || target == 0 {
         return Err(ApiError::invalid("port 0 is invalid; use a port from 1 to 65535"));
     }
-    let protocol = create.protocol.parse().map_err(invalid)?;
-    NodePort::of(ServicePort { protocol, port: create.port, target }).map_err(invalid)
+    let first = ServicePort { protocol: create.protocol.parse().map_err(invalid)?, port, target };
+    NodePort::of(first).map_err(invalid)?;
+    let last_port = options.last_port.unwrap_or(port);
+    let last_target = options.last_target.or(target.checked_add(last_port.saturating_sub(port)));
+    let last_target =
+        last_target.ok_or_else(|| ApiError::invalid("the targets exceed 65535; use a lower target"))?;
+    PublishedRange::new(first, last_port, last_target).map_err(invalid)
 }
 
-/// The target of a new published port, whose service is given by ID.
-pub(crate) fn published(create: &PublishedCreate) -> ApiResult<Published> {
-    let service = parse_service_id(&create.service)?;
-    Ok(Published {
-        service,
-        port: create.target.unwrap_or(create.port),
+/// Those ports with their targets. The request names its service by ID.
+pub(crate) fn published(
+    create: &PublishedCreate,
+    options: EditOptions,
+) -> ApiResult<Vec<(NodePort, Published)>> {
+    let (range, service) = (port_range(create, options)?, parse_service_id(&create.service)?);
+    let mesh_vni = create.mesh_vni.map(vni).transpose()?;
+    let targets = range.ports().map(|port| Published {
+        service: service.clone(),
+        port: port.target,
         managed: create.managed,
-        mesh_vni: create.mesh_vni.map(vni).transpose()?,
+        mesh_vni,
         foreign_subnets: create.foreign_subnets.clone(),
-    })
+    });
+    Ok(range.node_ports().zip(targets).collect())
 }
 
 /// Parses the endpoint that a container requests.

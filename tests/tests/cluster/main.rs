@@ -28,6 +28,7 @@ mod partition;
 mod perf;
 mod ping;
 mod policy;
+mod port_ranges;
 mod propagation;
 mod reachability;
 mod rotation;

@@ -32,7 +32,9 @@ pub trait Control: RuntimeControl + PolicyControl + FlowControl + Clone + Send +
     fn edit_with(&self, edit: Edit, options: EditOptions) -> impl Future<Output = ApiResult<Edited>> + Send {
         async move {
             if options != EditOptions::default() {
-                return Err(ApiError::conflict("this agent supports neither --publish nor --replace"));
+                return Err(ApiError::conflict(
+                    "this agent supports neither --publish nor --replace, nor port ranges",
+                ));
             }
             self.edit(edit).await
         }

@@ -40,7 +40,7 @@ pub enum Edit {
     DeleteRoute(String),
     /// Publishes a service on a port of every node.
     PublishPort(PublishedCreate),
-    /// Unpublishes the port `PORT/PROTOCOL`.
+    /// Unpublishes the port `PORT/PROTOCOL`, or the ports `FIRST-LAST/PROTOCOL`.
     UnpublishPort(String),
     /// Adds or replaces a policy.
     PutPolicy(PolicyCreate),
@@ -64,6 +64,10 @@ pub struct EditOptions {
     /// Whether a new service or route takes the place of an existing one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace: bool,
+    /// The last port of a published range.
+    pub last_port: Option<u16>,
+    /// The last target of that range. By default, the range has as many targets as ports.
+    pub last_target: Option<u16>,
 }
 
 impl EditOptions {
@@ -75,6 +79,11 @@ impl EditOptions {
     /// The options of a service or a route.
     pub fn replace(replace: bool) -> Self {
         Self { replace, ..Self::default() }
+    }
+
+    /// The options of a published range.
+    pub fn range(last_port: u16, last_target: u16) -> Self {
+        Self { last_port: Some(last_port), last_target: Some(last_target), ..Self::default() }
     }
 
     /// Appends them to the path of a request.

@@ -58,7 +58,7 @@ pub use self::{
     node::MAX_NODE_ADDRESSES,
     node_frontend::{Destination, FrontendKind, NodeFrontend, Translation},
     pod_cidr::{InvalidPodCidr, PodCidr, PodCidrs},
-    published::{NodePort, PUBLISH_LABEL, PublishError, Published, check_published},
+    published::{NodePort, PUBLISH_LABEL, PublishError, Published, PublishedRange, check_published},
     request::{EndpointRequest, InvalidAddress},
     route::{InvalidRoute, Route, RouteError, RouteGraph},
     routing::Routing,

@@ -7,7 +7,7 @@ use overlay_api::{
     server::{ApiError, ApiResult, Control as _, Edit, EditOptions, Edited},
     types::{NetworkCreate, PublishedCreate, PublishedInfo, RouteCreate},
 };
-use overlay_model::cluster::{Route, error::MembershipError as EditError};
+use overlay_model::cluster::{NodePort, Route, error::MembershipError as EditError};
 use tokio::time::sleep;
 
 use super::{Handle, networks};
@@ -49,8 +49,8 @@ impl Handle {
                 }
                 *id = names.join(".");
             }
-            Edit::PublishPort(create) => self.admit_port(create).await?,
-            Edit::UnpublishPort(id) => *id = request::port_id(id)?.to_string(),
+            Edit::PublishPort(create) => self.admit_ports(create, options).await?,
+            Edit::UnpublishPort(id) => *id = request::port_id(id)?.id(),
             Edit::PutPolicy(create) => {
                 self.resolve_network(&mut create.text.network).await?;
                 create.text.normalize();
@@ -76,7 +76,7 @@ impl Handle {
     }
 
     /// Reads the object that a stored edit has changed.
-    pub(super) async fn edited(&self, edit: Edit) -> ApiResult<Edited> {
+    pub(super) async fn edited(&self, edit: Edit, options: EditOptions) -> ApiResult<Edited> {
         Ok(match edit {
             Edit::CreateNetwork(NetworkCreate { name, .. })
             | Edit::UpdateNetwork(name, _)
@@ -92,7 +92,7 @@ impl Handle {
                 let created = self.routes().await?.into_iter().find(|info| info.id == route.to_string());
                 Edited::Route(created.ok_or(EditError::NoRoute(route))?)
             }
-            Edit::PublishPort(create) => Edited::Published(self.wait_for_port(&create).await?),
+            Edit::PublishPort(create) => Edited::Published(self.wait_for_ports(&create, options).await?),
             Edit::PutPolicy(create) => Edited::Policy(self.policy(create.name).await?),
             Edit::DeleteNetwork(_)
             | Edit::ReleaseNetwork(_)
@@ -115,17 +115,17 @@ impl Handle {
         Ok(())
     }
 
-    async fn admit_port(&self, create: &mut PublishedCreate) -> ApiResult<()> {
-        let at = request::node_port(create)?;
+    async fn admit_ports(&self, create: &mut PublishedCreate, options: EditOptions) -> ApiResult<()> {
+        request::port_range(create, options)?;
         create.service = self.service(create.service.clone()).await?.id;
-        let to = request::published(create)?;
+        let (service, ports) =
+            (request::parse_service_id(&create.service)?, request::published(create, options)?);
         let agent = &mut *self.agent.lock().await;
-        agent.endpoints.check_publishable(to.service.network(), &agent.state, &*agent.host)?;
+        agent.endpoints.check_publishable(service.network(), &agent.state, &*agent.host)?;
         // Whether an orchestrator can publish a port must not depend on which node receives the request.
-        if !to.managed {
-            agent.firewall.check_port(
-                at,
-                &to,
+        if !create.managed {
+            agent.firewall.check_ports(
+                &ports,
                 &agent.state,
                 agent.endpoints.bindings(),
                 &mut agent.health,
@@ -134,15 +134,22 @@ impl Handle {
         Ok(())
     }
 
-    /// Waits until a new port works: this host may need an interface in the network first.
-    async fn wait_for_port(&self, create: &PublishedCreate) -> ApiResult<PublishedInfo> {
-        let (at, start) = (request::node_port(create)?, Instant::now());
+    /// Waits until new ports work, and returns the first. This host may need an interface in the network first.
+    async fn wait_for_ports(
+        &self,
+        create: &PublishedCreate,
+        options: EditOptions,
+    ) -> ApiResult<PublishedInfo> {
+        let (range, start) = (request::port_range(create, options)?, Instant::now());
         loop {
-            let found = self.published_ports(at..=at).await.pop();
-            let info = found.ok_or(EditError::NotPublished(at))?;
+            let found = self.published_ports(|at| range.contains(at)).await;
             // Nobody waits for a port that a label requested.
-            if create.managed || info.why.is_none() || start.elapsed() >= PUBLISH_TIMEOUT {
-                return Ok(info);
+            if create.managed
+                || found.iter().all(|info| info.why.is_none())
+                || start.elapsed() >= PUBLISH_TIMEOUT
+            {
+                let first = NodePort { port: create.port, protocol: range.first().protocol };
+                return Ok(found.into_iter().next().ok_or(EditError::NotPublished(first))?);
             }
             sleep(PUBLISH_POLL_INTERVAL).await;
         }

@@ -1,6 +1,6 @@
 //! Lists the published ports, with their state on this host.
 
-use std::{collections::BTreeMap, ops::RangeBounds};
+use std::collections::BTreeMap;
 
 use overlay_api::types::PublishedInfo;
 use overlay_common::Vni;
@@ -11,17 +11,18 @@ use super::Handle;
 impl Handle {
     pub(super) async fn published_ports(
         &self,
-        ports: impl RangeBounds<NodePort> + Clone,
+        is_listed: impl Fn(NodePort) -> bool + Sync,
     ) -> Vec<PublishedInfo> {
         let rejected = self.rejected().await.ports;
         let rejected = rejected
             .into_iter()
-            .filter(|port| ports.contains(&port.key))
+            .filter(|port| is_listed(port.key))
             .map(|port| (port.key, (port.value, Some(port.reason))));
         let agent = &*self.agent.lock().await;
         let active = agent.state.cluster().into_iter().flat_map(|cluster| {
             let error = |at, to| agent.firewall.port_error(at, to, cluster, &agent.health);
-            cluster.published.range(ports.clone()).map(move |(at, to)| (*at, (to.clone(), error(*at, to))))
+            let listed = cluster.published.iter().filter(|(at, _)| is_listed(**at));
+            listed.map(move |(at, to)| (*at, (to.clone(), error(*at, to))))
         });
         let all: BTreeMap<_, _> = rejected.chain(active).collect();
         let restricted = agent.state.restricted_mesh_services();

@@ -2,31 +2,35 @@
 
 use overlay_api::server::ApiResult;
 use overlay_model::cluster::{
-    Cluster, NodePort, Published, ServiceId, ServicePort, check_published,
+    Cluster, NodePort, Published, PublishedRange, ServiceId, ServicePort, check_published,
     error::MembershipError as EditError, publish_line,
 };
 
-/// The service that is published on a port.
-pub(super) fn service_at(cluster: Option<&Cluster>, at: NodePort) -> ApiResult<&ServiceId> {
-    let published = cluster.and_then(|cluster| cluster.published.get(&at));
-    Ok(&published.ok_or(EditError::NotPublished(at))?.service)
+/// The service of the first published port in a range.
+pub(super) fn service_at(cluster: Option<&Cluster>, range: PublishedRange) -> ApiResult<&ServiceId> {
+    let published = range.node_ports().find_map(|at| cluster?.published.get(&at));
+    let ServicePort { port, protocol, .. } = range.first();
+    Ok(&published.ok_or(EditError::NotPublished(NodePort { port, protocol }))?.service)
 }
 
-/// The line that publishes a service on port `at` and keeps its existing ports.
-pub(super) fn line(cluster: &Cluster, at: NodePort, to: &Published) -> ApiResult<String> {
-    if let Some(taken) = cluster.published.get(&at) {
-        return Err(EditError::PortPublished(at, taken.service.clone()).into());
-    }
-    if let (Some(network), Some(service)) =
-        (cluster.networks.get(to.service.network()), cluster.services.get(&to.service))
-    {
-        let checked = check_published(network, (&to.service, service), at.protocol, to.port);
-        checked.map_err(EditError::Unpublishable)?;
+/// The line that publishes a service on more ports, and keeps its existing ports.
+pub(super) fn line(cluster: &Cluster, added: &[(NodePort, Published)]) -> ApiResult<String> {
+    for (at, to) in added {
+        if let Some(taken) = cluster.published.get(at) {
+            return Err(EditError::PortPublished(*at, taken.service.clone()).into());
+        }
+        if let (Some(network), Some(service)) =
+            (cluster.networks.get(to.service.network()), cluster.services.get(&to.service))
+        {
+            let checked = check_published(network, (&to.service, service), at.protocol, to.port);
+            checked.map_err(EditError::Unpublishable)?;
+        }
     }
     let port =
         |at: &NodePort, to: &Published| ServicePort { protocol: at.protocol, port: at.port, target: to.port };
-    let existing = cluster.published.iter().filter(|(_, other)| other.service == to.service);
-    let all = existing.map(|(at, to)| port(at, to)).chain([port(&at, to)]);
+    let service = added.first().map(|(_, to)| &to.service);
+    let existing = cluster.published.iter().filter(|(_, other)| Some(&other.service) == service);
+    let all = existing.map(|(at, to)| port(at, to)).chain(added.iter().map(|(at, to)| port(at, to)));
     Ok(publish_line(&all.collect::<Vec<_>>()))
 }
 
@@ -66,7 +70,16 @@ ports = ["53/udp"]
             foreign_subnets: Vec::new(),
         };
         let at = |text: &str| text.parse::<NodePort>().expect("a port");
-        let line = |port: &str, to: Published| line(&cluster, at(port), &to);
+        for (last, has_range) in [(63, false), (64, true)] {
+            let added: Vec<_> =
+                (1..=last).map(|port| (at(&format!("{port}/udp")), to("blue.web", port))).collect();
+            let written = line(&cluster, &added).expect("free");
+            assert_eq!(written == format!("publish = [\"8080:80\", \"1-{last}/udp\"]\n"), has_range);
+            let changed =
+                Cluster::parse(&CLUSTER.replace("publish = [\"8080:80\"]\n", &written)).expect("valid");
+            assert_eq!(changed.published, cluster.published.clone().into_iter().chain(added).collect());
+        }
+        let line = |port: &str, to: Published| line(&cluster, &[(at(port), to)]);
         let written = line("8081", to("blue.web", 81)).expect("free");
         assert_eq!(written, "publish = [\"8080:80\", \"8081:81\"]\n");
         let changed = CLUSTER.replace("publish = [\"8080:80\"]\n", &written);

@@ -84,12 +84,12 @@ impl Store for GossipEngine {
                 gossip.change(|machine| machine.delete_route(&Route::new(one, other))).await?;
             }
             Edit::PublishPort(create) => {
-                let (at, to) = (request::node_port(&create)?, request::published(&create)?);
-                gossip.change(|machine| machine.publish_port(at, &to)).await?;
+                let ports = request::published(&create, options)?;
+                gossip.change(|machine| machine.publish_ports(&ports)).await?;
             }
             Edit::UnpublishPort(id) => {
-                let at = request::port_id(&id)?;
-                gossip.change(|machine| machine.unpublish_port(at)).await?;
+                let range = request::port_id(&id)?;
+                gossip.change(|machine| machine.unpublish_range(range)).await?;
             }
             Edit::PutPolicy(PolicyCreate { name, text, stack, replace, .. }) => {
                 gossip.change(|machine| machine.put_policy(&name, text, stack, replace)).await?;

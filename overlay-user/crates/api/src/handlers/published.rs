@@ -6,7 +6,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::{created, deleted, reply};
 use crate::{
     control::Control,
-    edit::Edit,
+    edit::{Edit, EditOptions},
     extract::{Agent, Body, Segment},
     types::{PublishedCreate, PublishedInfo},
 };
@@ -25,21 +25,26 @@ async fn published<C: Control>(Agent(control): Agent<C>) -> Response {
 #[utoipa::path(
     post,
     path = "/v1/published",
+    params(
+        ("last_port" = Option<u16>, Query, description = "Publish all ports from `port` to this one, or none. The response is the first."),
+        ("last_target" = Option<u16>, Query, description = "The target of the last port. If it is `target`, all ports have that target."),
+    ),
     request_body = PublishedCreate,
     responses((status = 201, body = PublishedInfo))
 )]
 async fn published_create<C: Control>(
     Agent(control): Agent<C>,
+    options: EditOptions,
     Body(create): Body<PublishedCreate>,
 ) -> Response {
-    created(control.edit(Edit::PublishPort(create)).await)
+    created(control.edit_with(Edit::PublishPort(create), options).await)
 }
 
 /// Unpublish a port.
 #[utoipa::path(
     delete,
     path = "/v1/published/{id}",
-    params(("id" = String, Path, description = "The port, `PORT/PROTOCOL` with its slash as `%2F`.")),
+    params(("id" = String, Path, description = "`PORT/PROTOCOL` or `FIRST-LAST/PROTOCOL`, with its slash as `%2F`.")),
     responses((status = 204, description = "The port was unpublished."))
 )]
 async fn published_delete<C: Control>(Agent(control): Agent<C>, Segment(id): Segment) -> Response {

@@ -1,5 +1,7 @@
 //! Published ports, which forward from every node to a service.
 
+mod range;
+
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     fmt,
@@ -9,19 +11,20 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::Vni;
 use overlay_util::{
-    document::{DocumentError, Table},
+    document::{DocumentError, Table, Value},
     words::{list, quoted},
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::range::PublishedRange;
 use super::{
     Cluster, InvalidPort, Network, Protocol, Service, ServiceId, ServicePort, endpoint::lookup, name,
 };
 
 /// The label with which a Swarm service requests published ports.
 pub const PUBLISH_LABEL: &str = "overlay.publish";
-/// Maximum number of published ports per service.
-const MAX_PORTS: usize = 64;
+/// Maximum number of ports and ranges in the `publish` of a service.
+pub(super) const MAX_PORTS: usize = 64;
 
 /// A port on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -75,14 +78,9 @@ impl FromStr for NodePort {
 
     /// Parses `8080` (TCP), `8080/tcp` or `53/udp`.
     fn from_str(text: &str) -> Result<Self, InvalidPort> {
-        let read: ServicePort = text.parse()?;
-        if text.contains(':') {
-            return Err(InvalidPort::new(format!(
-                "{} is not a valid port; write it like 8080 or 53/udp",
-                quoted(text)
-            )));
-        }
-        Self::of(read)
+        let single: ServicePort = text.parse()?;
+        PublishedRange::parse_node_ports(text)?;
+        Self::of(single)
     }
 }
 
@@ -177,30 +175,38 @@ pub(super) fn read_all(
         let found = ServiceId::new(&network.name, &name).ok().and_then(|id| services.get_key_value(&id));
         let Some((id, service)) = found else { continue };
         for item in value.at_most(MAX_PORTS, "published ports of a service")? {
-            let port = ServicePort::read(&item)?;
-            let at = NodePort::of(port).map_err(|error| item.error(&error.to_string()))?;
-            check_published(network, (id, service), port.protocol, port.target)
-                .map_err(|error| item.error(&error.to_string()))?;
-            match published.entry(at) {
-                Entry::Vacant(free) => {
-                    free.insert(Published {
-                        service: id.clone(),
-                        port: port.target,
-                        managed: false,
-                        mesh_vni: None,
-                        foreign_subnets: Vec::new(),
-                    });
-                }
-                Entry::Occupied(taken) => {
-                    let Published { service, .. } = taken.get();
-                    return Err(item.error(&format!(
-                        "port {at} is already published for service {service}; choose another"
-                    )));
+            for port in read_range(&item)?.ports() {
+                let at = NodePort::of(port).map_err(|error| item.error(&error.to_string()))?;
+                check_published(network, (id, service), port.protocol, port.target)
+                    .map_err(|error| item.error(&error.to_string()))?;
+                match published.entry(at) {
+                    Entry::Vacant(free) => {
+                        free.insert(Published {
+                            service: id.clone(),
+                            port: port.target,
+                            managed: false,
+                            mesh_vni: None,
+                            foreign_subnets: Vec::new(),
+                        });
+                    }
+                    Entry::Occupied(taken) => {
+                        let Published { service, .. } = taken.get();
+                        return Err(item.error(&format!(
+                            "port {at} is already published for service {service}; choose another"
+                        )));
+                    }
                 }
             }
         }
     }
     Ok(published)
+}
+
+fn read_range(item: &Value<'_>) -> Result<PublishedRange, DocumentError> {
+    if item.is_integer() {
+        return ServicePort::read(item).map(PublishedRange::from);
+    }
+    item.string()?.parse().map_err(|error: InvalidPort| item.error(&error.to_string()))
 }
 
 #[cfg(test)]

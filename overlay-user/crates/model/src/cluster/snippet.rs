@@ -8,7 +8,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::{MacAddr, Vni};
 
-use super::{Service, ServiceId, ServicePort, policy::PolicyText};
+use super::{PublishedRange, Service, ServiceId, ServicePort, policy::PolicyText, published};
 
 /// The `[[endpoint]]` block that declares this endpoint.
 pub fn endpoint_block<I: Display>(
@@ -59,7 +59,10 @@ pub fn routes_line(others: &[&str]) -> String {
 
 /// The `publish` line of a `[[service]]` block.
 pub fn publish_line(ports: &[ServicePort]) -> String {
-    format!("publish = {}\n", array(ports))
+    // Nodes before 0.5.0 refuse a file with a range.
+    let items =
+        if ports.len() > published::MAX_PORTS { array(&PublishedRange::join(ports)) } else { array(ports) };
+    format!("publish = {items}\n")
 }
 
 /// The `[[service]]` block that declares this service.

@@ -1,6 +1,8 @@
 use std::time::Duration;
 
-use overlay_model::cluster::{NodePort, Published, Service, ServiceId, error::MembershipError};
+use overlay_model::cluster::{
+    NodePort, Published, PublishedRange, Service, ServiceId, error::MembershipError,
+};
 
 use super::{blue, deliver, machine, restart_h1_empty, sync};
 use crate::membership::{limits::Limits, machine::Machine, record::Definition, resolve::ConflictReason};
@@ -132,4 +134,28 @@ fn published_port_limit_is_enforced() {
     one.publish_port(port("8080"), &to("blue.web")).expect("there is room");
     let full = one.publish_port(port("8081"), &to("blue.web"));
     assert_eq!(full, Err(MembershipError::PublishedLimit(1)));
+}
+
+#[test]
+fn a_range_is_published_whole_or_not_at_all() {
+    let (mut one, _) = two();
+    one.set_limits(Limits { published: 4, ..Limits::GOSSIP });
+    one.publish_port(port("8080"), &to("blue.web")).expect("free");
+    let range = |text: &str| text.parse::<PublishedRange>().expect("a range");
+    for (text, refusal, total) in [
+        ("8078-8080", Some("port 8080/tcp forwards to service blue.web"), 1),
+        ("1-4", Some("leaves room for 3"), 1),
+        ("1-2", None, 3),
+        ("1-3", None, 4),
+        ("1-3", None, 4),
+    ] {
+        let ports: Vec<_> = range(text).node_ports().map(|at| (at, to("blue.other"))).collect();
+        let error = one.publish_ports(&ports).err().map(|error| error.to_string());
+        assert_eq!(error.is_some(), refusal.is_some(), "{text}: {error:?}");
+        assert!(error.unwrap_or_default().contains(refusal.unwrap_or_default()), "{text}");
+        assert_eq!(one.view().cluster.published.len(), total, "{text}");
+    }
+    assert_eq!(one.unpublish_range(range("2-9/udp")), Err(MembershipError::NotPublished(port("2/udp"))));
+    one.unpublish_range(range("2-9")).expect("two of them are published");
+    assert!(one.view().cluster.published.keys().eq(&[port("1"), port("8080")]));
 }
