@@ -39,10 +39,16 @@ impl Pair {
             client.enter(|| TcpStream::connect_timeout(&to, timeout)).expect("entered").expect("connected");
         let (server, peer) = listener.accept().expect("accepted");
         assert_eq!(peer.ip().to_canonical(), client.local_addr().expect("bound").ip());
-        for stream in [&client, &server] {
+        let pair = Self { client, server };
+        pair.set_timeout(timeout);
+        pair
+    }
+
+    /// Sets how long a transfer may stall.
+    pub fn set_timeout(&self, timeout: Duration) {
+        for stream in [&self.client, &self.server] {
             stream.set_read_timeout(Some(timeout)).and(stream.set_write_timeout(Some(timeout))).expect("set");
         }
-        Self { client, server }
     }
 
     /// Marks the IPv4 packets of both ends.

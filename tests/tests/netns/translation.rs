@@ -1,6 +1,7 @@
 //! Translation of bulk TCP, through a router that filters like a cloud's.
 
 mod faults;
+mod firewalls;
 mod router;
 mod shapes;
 

@@ -70,6 +70,11 @@ impl Translation {
         self.state == AGREED
     }
 
+    /// Whether this node has accepted an offer, and the other node has not completed the handshake.
+    pub const fn is_accepted(&self) -> bool {
+        matches!(self.state, ACCEPTED | SYN_RECEIVED)
+    }
+
     /// Returns whether the SYN is due, which the caller then sends.
     #[inline(always)]
     pub(super) const fn connect(&mut self, now: Millis) -> bool {

@@ -141,7 +141,7 @@ pub struct Bpf {
     freed: Freed,
     /// When `maintain_translation` next has work.
     translations_due: Instant,
-    meters: translation::Meters,
+    path_states: translation::PathStates,
 }
 
 impl Bpf {
@@ -197,7 +197,7 @@ impl Bpf {
             sweeper: None,
             freed,
             translations_due: Instant::now(),
-            meters: translation::Meters::default(),
+            path_states: translation::PathStates::default(),
         };
         this.start_sweeper()?;
         Ok(this)

@@ -2,9 +2,11 @@
 //! old entries.
 
 mod comparison;
+mod handshakes;
 mod meter;
 
 use std::{
+    collections::BTreeSet,
     mem,
     net::{IpAddr, SocketAddr},
     path::Path,
@@ -17,7 +19,7 @@ use overlay_common::{
     header::{ethertype, protocol},
     mark,
     translation::{
-        self, Advice, BulkFlow, FlowKey, HostKey, MAX_TRANSLATIONS, Message, Millis, SourcePorts,
+        self, Advice, BulkFlow, Ending, FlowKey, HostKey, MAX_TRANSLATIONS, Message, Millis, SourcePorts,
         Translation,
         wire::{self, HOST_HOP, IpFields, MESSAGE_LEN},
     },
@@ -32,7 +34,10 @@ use overlay_model::{
 };
 use rustix::time::{ClockId, clock_gettime};
 
-pub(super) use self::meter::Meters;
+use self::{
+    handshakes::{BlockedPeers, connected_peers},
+    meter::Meters,
+};
 use super::{
     Bpf,
     errors::on_map,
@@ -49,6 +54,15 @@ const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 const CHOOSER_DELAY: Millis = Millis(1000);
 /// In a crowded table, a flow without a host connection is deleted after this idle time.
 const CROWDED_MEMORY: Millis = Millis(1000);
+
+/// What the agent remembers about the paths between two sweeps.
+#[derive(Default)]
+pub(super) struct PathStates {
+    meters: Meters,
+    blocked: BlockedPeers,
+    /// The VTEPs that VXLAN did not reach at the last sweep.
+    isolated: BTreeSet<IpAddr>,
+}
 
 pub(super) struct TranslationMaps {
     connections: HashMap<MapData, HostKey, Translation>,
@@ -86,11 +100,12 @@ impl TranslationMaps {
         Ok(())
     }
 
-    /// Whether a connection has timed out, or its flow has paused in the handshake.
-    fn is_stuck(&self, connection: &Translation, now: Millis) -> bool {
+    /// Whether a connection has timed out, or needs the agent to continue its handshake. `must_connect` decides that for a flow
+    /// that has ended.
+    fn is_stuck(&self, connection: &Translation, now: Millis, must_connect: impl FnOnce() -> bool) -> bool {
         connection.is_open()
             && (connection.timeout(now).is_some()
-                || connection.is_agreed() && self.flows.get(&connection.flow, 0).is_ok())
+                || connection.is_agreed() && (self.flows.get(&connection.flow, 0).is_ok() || must_connect()))
     }
 }
 
@@ -101,26 +116,39 @@ const fn is_crowded(entries: usize, capacity: u32) -> bool {
 
 impl Bpf {
     #[doc(hidden)]
-    #[deprecated = "use `maintain_translation`"]
+    #[deprecated = "use `maintain_host_connections`"]
     pub fn sweep_translations(
         &mut self,
         is_needed: impl FnOnce() -> bool,
     ) -> Option<Result<(), DatapathError>> {
-        self.maintain_translation(is_needed, |_| None)
+        self.maintain_host_connections(is_needed, |_| None, |_| false)
     }
 
-    /// Sweeps the maps, and keeps the full programs while translation is needed or has host connections. `None` if that is not due.
+    /// Like `maintain_host_connections`, for a caller that does not know which nodes VXLAN reaches.
     pub fn maintain_translation(
         &mut self,
         is_needed: impl FnOnce() -> bool,
         vxlan_rtt: impl Fn(IpAddr) -> Option<Duration>,
+    ) -> Option<Result<(), DatapathError>> {
+        self.maintain_host_connections(is_needed, vxlan_rtt, |_| false)
+    }
+
+    /// Sweeps the maps, and keeps the full programs while translation is needed or has host connections. `None` if that is not due.
+    ///
+    /// `is_isolated` tells whether the path to a VTEP drops VXLAN. Host connections must not bypass such a firewall.
+    pub fn maintain_host_connections(
+        &mut self,
+        is_needed: impl FnOnce() -> bool,
+        vxlan_rtt: impl Fn(IpAddr) -> Option<Duration>,
+        is_isolated: impl Fn(IpAddr) -> bool,
     ) -> Option<Result<(), DatapathError>> {
         if Instant::now() < self.translations_due || self.stage != Stage::Committed {
             return None;
         }
         self.translations_due = Instant::now() + SWEEP_INTERVAL;
         let (variant, is_needed) = (self.variant(), is_needed());
-        let is_in_use = if variant == Variant::Full { self.sweep(is_needed, vxlan_rtt) } else { Ok(false) };
+        let is_in_use =
+            if variant == Variant::Full { self.sweep(is_needed, vxlan_rtt, is_isolated) } else { Ok(false) };
         // A failed sweep must not keep a finished load waiting.
         let switched = self.ensure_variant(variant, is_needed || !matches!(is_in_use, Ok(false)));
         if !matches!(switched, Ok(()) | Err(DatapathError::Loading)) {
@@ -134,6 +162,7 @@ impl Bpf {
         &mut self,
         is_needed: bool,
         vxlan_rtt: impl Fn(IpAddr) -> Option<Duration>,
+        is_isolated: impl Fn(IpAddr) -> bool,
     ) -> Result<bool, DatapathError> {
         let (now, TranslationSettings { first_port, last_port, time_wait }) =
             (now(), self.options.translation);
@@ -142,12 +171,20 @@ impl Bpf {
         maps.sweep_flows(is_needed, now)?;
         let (connections, paths) =
             (entries(&maps.connections, "TRANSLATIONS")?, entries(&maps.paths, "BULK_PATHS")?);
-        let peers = paths.iter().map(|(peer, _)| Ip16::v6(*peer).to_ip());
-        let peers = peers.filter(|peer| is_needed && vteps.contains_key(peer));
-        let readings = self.meters.read(peers, &connections, vxlan_rtt, Instant::now());
+        let PathStates { meters, blocked, isolated } = &mut self.path_states;
+        let is_member = |peer: &IpAddr| is_needed && vteps.contains_key(peer);
+        blocked.update(&connections, now);
+        blocked.0.retain(is_member);
+        let peers = paths.iter().map(|(peer, _)| Ip16::v6(*peer).to_ip()).filter(is_member);
+        let was_isolated = mem::replace(isolated, peers.clone().filter(|peer| is_isolated(*peer)).collect());
+        // The failures during an isolation say nothing about the path, which therefore starts afresh.
+        let peers = peers.filter(|peer| !was_isolated.contains(peer));
+        let readings = meters.read(peers, &connections, vxlan_rtt, Instant::now());
         let capacity = MAX_TRANSLATIONS.min(u32::from(last_port - first_port) + 1);
         for (peer, mut path) in paths {
-            let advice = match readings.get(&Ip16::v6(peer).to_ip()).map(|reading| reading.advice) {
+            let vtep = Ip16::v6(peer).to_ip();
+            let advice = match readings.get(&vtep).map(|reading| reading.advice) {
+                _ if isolated.contains(&vtep) => Advice::AVOID,
                 None => {
                     remove(&mut maps.paths, "BULK_PATHS", peer)?;
                     continue;
@@ -159,14 +196,14 @@ impl Bpf {
                 put(&mut maps.paths, "BULK_PATHS", peer, path)?;
             }
         }
-        let mut frames = Vec::new();
+        let (mut frames, mut connected) = (Vec::new(), connected_peers(&connections, now));
         for (key, connection) in &connections {
             let delay = if key.ports as u16 == node.udp_port { CHOOSER_DELAY.0 } else { 0 };
             let is_pinged =
                 readings.get(&key.peer.to_ip()).is_some_and(|reading| reading.ping == Some(key.ports));
             if connection.is_expired(Millis(time_wait.0 * 1000 + delay), now) {
                 remove(&mut maps.connections, "TRANSLATIONS", key)?;
-            } else if is_pinged || maps.is_stuck(connection, now) {
+            } else if is_pinged || maps.is_stuck(connection, now, || connected.insert(key.peer.to_ip())) {
                 frames.extend(poll_frame(node, key, connection));
             }
         }
@@ -180,7 +217,14 @@ impl Bpf {
     /// The result of the last host connection to each VTEP.
     pub fn translated_paths(&self) -> Result<Paths, DatapathError> {
         let paths = entries(&self.maps.translations.paths, "BULK_PATHS")?;
-        Ok(paths.into_iter().map(|(peer, path)| (Ip16::v6(peer).to_ip(), path.ending())).collect())
+        let mut endings: Paths =
+            paths.into_iter().map(|(peer, path)| (Ip16::v6(peer).to_ip(), path.ending())).collect();
+        for peer in &self.path_states.blocked.0 {
+            if endings.get(peer).is_none_or(|ending| *ending == Ending::Finished) {
+                endings.insert(*peer, Ending::Blocked);
+            }
+        }
+        Ok(endings)
     }
 
     /// The flows that have an established host connection.

@@ -40,7 +40,7 @@ pub(in crate::agent) fn nodes(
     let complete = |mut info: NodeInfo| {
         let node = cluster.and_then(|cluster| cluster.nodes.get(&info.name));
         if let Some(node) = node.filter(|node| node.name != state.node_name()) {
-            let translation = is_translated.then(|| state.translation_to(node, translated));
+            let translation = is_translated.then(|| translation_to(state, probes, node, translated));
             let (direct, obstacle) = direct_routing(state, node, &obstacles);
             let dropped = state.direct_hop(node).ok().and_then(|(vtep, ..)| probes.dropped_directly(vtep));
             let obstacle = match dropped {
@@ -55,6 +55,14 @@ pub(in crate::agent) fn nodes(
         info
     };
     infos.into_values().map(complete).collect()
+}
+
+/// Whether the last bulk flow to a node was translated, or else why not.
+fn translation_to(state: &State, probes: &Probes, node: &Node, paths: &Paths) -> Result<(), String> {
+    if state.probed_address(node).is_some_and(|vtep| probes.status(vtep).is_blocked) {
+        return Err("VXLAN does not reach the node".to_owned());
+    }
+    state.translation_to(node, paths)
 }
 
 /// The fastest way in which packets reach a node, and the reasons against faster ones.

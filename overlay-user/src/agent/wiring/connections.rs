@@ -33,8 +33,10 @@ impl Agent {
         }
         let bpf = self.reconciler.datapath.bpf_mut()?;
         let vxlan_rtt = |vtep| self.underlay.probes().quality(vtep).rtt;
+        let is_isolated = |vtep| self.underlay.probes().status(vtep).is_blocked;
         if self.state.cluster().is_some()
-            && let Some(result) = bpf.maintain_translation(|| self.state.has_translated(), vxlan_rtt)
+            && let Some(result) =
+                bpf.maintain_host_connections(|| self.state.has_translated(), vxlan_rtt, is_isolated)
             && !matches!(result, Err(DatapathError::Loading))
         {
             self.health.set(ProblemCode::Translation, result.err().map(|error| error.to_string()));

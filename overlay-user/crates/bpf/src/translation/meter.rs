@@ -13,7 +13,7 @@ use super::comparison::{BytesPerSecond, Comparison, is_queued};
 
 /// The meters of all paths, by VTEP.
 #[derive(Default)]
-pub(crate) struct Meters(BTreeMap<IpAddr, Meter>);
+pub(super) struct Meters(BTreeMap<IpAddr, Meter>);
 
 struct Meter {
     read: Instant,
