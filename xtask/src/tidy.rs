@@ -26,6 +26,7 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-ebpf/src/hooks.rs", "creates the packet and the context of a run"),
     ("overlay-ebpf/src/main.rs", "exports the programs and the licence by name"),
     ("overlay-ebpf/src/maps/connections.rs", "accesses the connection table"),
+    ("overlay-ebpf/src/maps/connections/races.rs", "accesses the connection table"),
     ("overlay-ebpf/src/maps/counters.rs", "increments per-CPU counters"),
     ("overlay-ebpf/src/maps/direct.rs", "reads the deadlines and the clock"),
     ("overlay-ebpf/src/maps/events.rs", "accesses the ring buffer of events and its counters"),

@@ -62,14 +62,17 @@ impl Pair {
         // The original comes first and goes last, so the agent may delete a reply entry that has none.
         match original.assure() {
             Added::Yes if reply.assure() != Added::NoMemory => {
-                if original.was_reset() {
+                if original.merge_from_lru() {
                     reply.delete_assured();
                     original.delete_assured();
                 }
                 return Ok(());
             }
             Added::Yes => original.delete_assured(),
-            Added::Exists => return Ok(()),
+            Added::Exists => {
+                original.add_fins(original.entry.progress);
+                return Ok(());
+            }
             Added::NoMemory => {}
         }
         Err(maps::refuse(0))

@@ -4,6 +4,8 @@
 //! evicts. All others are in an LRU map, which needs no sweep. External clients have their own, so that their floods evict
 //! no local flow.
 
+mod races;
+
 use aya_ebpf::{
     helpers::bpf_ktime_get_coarse_ns,
     macros::map,
@@ -220,14 +222,6 @@ impl Slot {
             // SAFETY: it is an array element.
             unsafe { add(held.cast(), change.cast_unsigned()) };
         }
-    }
-
-    /// Whether another CPU has seen a RST since the entry was loaded from its LRU map. That CPU writes there before it
-    /// deletes from `CONNECTIONS`, so a check after `assure` leaves no gap.
-    #[inline(always)]
-    pub(crate) fn was_reset(&self) -> bool {
-        // SAFETY: as in `network::port`.
-        unsafe { lru(&self.entry).get(&self.key) }.is_some_and(|entry| entry.progress.is_just_reset())
     }
 
     /// Moves an entry without a twin to its LRU map.

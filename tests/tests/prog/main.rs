@@ -25,6 +25,7 @@ mod object;
 mod pods;
 mod policy;
 mod probe;
+mod races;
 mod random;
 mod reasons;
 mod reuse;

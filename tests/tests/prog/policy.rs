@@ -32,6 +32,11 @@ const fn allow(protocol: u8, port: u16) -> Rule {
     rule(FRIENDS, protocol, [port; 2], Rule::ALLOW)
 }
 
+/// A kernel whose port may connect to this TCP port of `REMOTE`.
+pub(crate) fn allowing(port: u16) -> Kernel {
+    Guarded::new(None, Some(&[allow(protocol::TCP, port)])).kernel
+}
+
 struct Guarded {
     kernel: Kernel,
     lists: u64,

@@ -260,6 +260,7 @@ impl Tracking {
             _ => {}
         }
         stored.update(entry.id, before, entry.progress, is_rechecked.then_some(entry.generation));
+        original.share_fin(stored, segment.flags);
         Ok(Lookup::Tracked)
     }
 

@@ -150,7 +150,8 @@ impl Tracking {
             this.demote();
         } else if this.is_assured || !is_established || !has_room(this)? || this.assure() != Added::Yes {
             stored.update(this.entry.id, before, this.entry.progress, is_outdated.then_some(self.generation));
-        } else if this.was_reset() {
+            this.share_fin(stored, segment.flags);
+        } else if this.merge_from_lru() {
             this.delete_assured();
         }
         Ok(())
