@@ -198,7 +198,7 @@ mod tests {
             Offline.keyring().err(),
             Some(Offline.unsupported(Feature::Leave)),
             Some(Offline.unsupported(Feature::AcceptDeletions)),
-            Some(Offline.refuse_edit(Edit::DeleteNetwork("blue".to_owned()), None)),
+            Some(Offline.refuse_edit(Edit::DeleteNetwork("blue".to_owned()), EditOptions::default(), None)),
         ];
         for refusal in refusals {
             let ApiError { status, message } = refusal.expect("refused");

@@ -211,10 +211,15 @@ mod tests {
         let edit = || {
             Edit::PutPolicy(PolicyCreate { name: "db".into(), text: text.clone(), ..PolicyCreate::default() })
         };
-        let message = instructions(edit(), None).expect("instructions");
+        let message = instructions(edit(), EditOptions::default(), None).expect("instructions");
         let (_, block) = message.split_once("\n\n").expect("a block");
         let cluster = Cluster::parse(&format!("{CLUSTER}{block}")).expect("valid");
         assert_eq!(cluster.policies["db"], text.parse(None).expect("valid"));
-        assert!(instructions(edit(), Some(&cluster)).expect_err("it exists").message.contains("--replace"));
+        assert!(
+            instructions(edit(), EditOptions::default(), Some(&cluster))
+                .expect_err("it exists")
+                .message
+                .contains("--replace")
+        );
     }
 }

@@ -19,7 +19,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[test]
 fn every_port_of_a_range_reaches_its_target_until_it_is_deleted() -> Result<()> {
-    let mut fleet = fleet("ranges", &format!("{ROUTED} --publish"), &[(1, "pbx")]);
+    let fleet = fleet("ranges", &format!("{ROUTED} --publish"), &[(1, "pbx")]);
     let outside = fleet.lab.add_machine("out", &over_v4(9))?;
     let (hosts, any) = (&fleet.lab.hosts, |port| (Ipv4Addr::UNSPECIFIED, port));
     let exchange = |host: usize, port: u16| -> Result<()> {
