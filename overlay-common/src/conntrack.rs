@@ -2,6 +2,8 @@
 //!
 //! It follows flags only. `sequence` decides whether a FIN or RST counts.
 
+mod pending;
+
 use crate::{
     header::protocol,
     map::{ConntrackConfig, map_type},
@@ -71,6 +73,7 @@ map_type! {
         pub state: u8,
         /// For the original and the reply direction: `tcp::FIN` if it has sent one. In the state `RESET`, also `tcp::ACK`
         /// if it has sent anything since. The original's top two bits count unanswered SYNs, at most one a second.
+        /// Before another flow than TCP is established, the reply's top two bits count its unanswered requests.
         pub sent: [u8; 2],
         /// 1 or 2 if the last data or FIN of the original or the reply direction has got no reply; else 0.
         pub awaiting: u8,
@@ -149,6 +152,9 @@ impl Progress {
             state => state,
         };
         self.awaiting = self.awaiting_after(segment);
+        if protocol != protocol::TCP {
+            self.count_request(is_reply);
+        }
     }
 
     /// In an incomplete table, takes the client's ACK for proof that the backend has replied: the SYN-ACK may have passed the

@@ -3,6 +3,8 @@
 //! All other packets take the slow path, which parses each header and reaches the same verdicts. Here, bytes that are
 //! compared together form one field, so that one instruction reads them.
 
+mod nat;
+
 use crate::{
     Ip16, MacAddr,
     header::{Header, protocol},

@@ -1,6 +1,7 @@
 //! The keys and values of all maps. The crate documentation has their layout rules.
 
 mod connection;
+mod connection_limits;
 mod event;
 mod fdb;
 mod kernel_drop;
@@ -15,9 +16,10 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub use self::{
     connection::{
-        Affinity, Connection, ConnectionKey, ConntrackConfig, ConntrackUsage, MAX_CONNECTIONS,
-        MAX_FRAGMENTED, MIN_CONNECTIONS, PORT_SLOTS, PortTracking,
+        Affinity, Connection, ConnectionKey, MAX_CONNECTIONS, MAX_FRAGMENTED, MIN_CONNECTIONS, PORT_SLOTS,
+        PortTracking,
     },
+    connection_limits::{ConntrackConfig, ConntrackCounts, ConntrackUsage, PENDING_SLOTS},
     event::{
         EVENT_FRAME_BYTES, EVENT_RATE_SLOTS, EVENT_RING_BYTES, EVENTS_PER_SECOND, Event, EventHeader,
         EventRate,
@@ -150,6 +152,12 @@ impl NodeConfig {
     /// UDP port of VXLAN in host order.
     pub const fn udp_port(&self) -> u16 {
         u16::from_be_bytes(self.udp_port)
+    }
+
+    /// Whether one of two ports in host order is that of VXLAN, whose number host connections have too.
+    #[inline(always)]
+    pub const fn has_port(&self, ports: u32) -> bool {
+        ports as u16 == self.udp_port() || (ports >> 16) as u16 == self.udp_port()
     }
 }
 

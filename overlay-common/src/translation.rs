@@ -8,6 +8,7 @@ mod connection;
 mod flow;
 mod identity;
 mod path;
+mod requests;
 pub mod wire;
 
 #[cfg(test)]
@@ -18,12 +19,13 @@ pub use self::{
     flow::{Backoff, BulkFlow, EARLY_THRESHOLD_BYTES, FlowKey, Losses, THRESHOLD_BYTES},
     identity::{Frame, HostKey},
     path::{Advice, Path},
+    requests::Requests,
 };
 #[doc(hidden)]
 pub use crate::deprecated::translation::*;
 use crate::map::map_type;
 
-/// Capacity of `BULK_FLOWS` and of `TRANSLATIONS`, which includes those in TIME-WAIT.
+/// The initial capacity of `BULK_FLOWS` and of `TRANSLATIONS`, which includes those in TIME-WAIT.
 pub const MAX_TRANSLATIONS: u32 = 8192;
 
 /// A time of `CLOCK_MONOTONIC` or a duration, in milliseconds that wrap around.

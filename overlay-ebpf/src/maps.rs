@@ -1,5 +1,6 @@
 //! The BPF maps and their accessors.
 
+mod added;
 mod connections;
 mod counters;
 mod direct;
@@ -14,9 +15,10 @@ mod services;
 mod translation;
 
 pub(crate) use self::{
+    added::Added,
     connections::{
-        Added, Room, Slot, Stored, check_room, conntrack_config, fragment, port_tracking, refuse, seconds,
-        set_fragment, track_bulk, track_port,
+        Placement, Room, Slot, Stored, check_room, conntrack_config, fragment, port_tracking, refuse,
+        seconds, set_fragment, track_bulk, track_port,
     },
     counters::{count, count_drop},
     direct::{is_direct_net, is_direct_path, is_sample_due, nanos},
@@ -34,7 +36,8 @@ pub(crate) use self::{
     published::published,
     services::{affinity, backend, count_flow, serving, set_affinity, vip},
     translation::{
-        add_bulk_flow, add_translation, bulk_flow, bulk_path, delete_bulk_flow, ensure_bulk_path, micros,
-        millis, source_ports, translation,
+        add_bulk_flow, add_translation, bulk_flow, bulk_path, cache_quiet, delete_bulk_flow,
+        ensure_bulk_path, has_long_flows, is_cached_quiet, micros, millis, record_length, source_ports,
+        translation,
     },
 };

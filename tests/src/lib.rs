@@ -4,6 +4,7 @@
 
 mod builder;
 pub mod connections;
+pub mod delay;
 pub mod deleted_route;
 pub mod dns;
 pub mod fixture;

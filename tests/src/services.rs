@@ -8,7 +8,7 @@ use overlay_common::{
     conntrack::{Seconds, Timeouts},
     map::{
         Affinity, Backend, BackendCounterKey, BackendKey, Connection, ConnectionKey, ConntrackConfig,
-        ConntrackUsage, PortTracking, Serving, ServingKey, Vip, VipKey,
+        ConntrackUsage, PENDING_SLOTS, PortTracking, Serving, ServingKey, Vip, VipKey,
     },
 };
 
@@ -29,6 +29,8 @@ pub struct ServiceMaps {
     affinity: HashMap<MapData, ConnectionKey, Affinity>,
     config: Array<MapData, ConntrackConfig>,
     usage: Array<MapData, ConntrackUsage>,
+    pending: Array<MapData, i64>,
+    shares: Array<MapData, i64>,
     pub ports: Array<MapData, PortTracking>,
 }
 
@@ -47,6 +49,8 @@ impl ServiceMaps {
             affinity: open(ebpf, "AFFINITY"),
             config: open(ebpf, "CT_CONFIG"),
             usage: open(ebpf, "CT_USAGE"),
+            pending: open(ebpf, "CT_PENDING"),
+            shares: open(ebpf, "CT_SHARES"),
             ports: open(ebpf, "CT_PORTS"),
         };
         this.configure(|config| {
@@ -103,6 +107,8 @@ impl ServiceMaps {
         self.usage
             .set(0, ConntrackUsage { added: [0; 2], removed: [0; 2], refused: [0; 2] }, 0)
             .expect("CT_USAGE");
+        self.pending.set(port % PENDING_SLOTS, 0, 0).expect("CT_PENDING");
+        self.shares.set(PortTracking::slot(port), 0, 0).expect("CT_SHARES");
         self.ports.set(PortTracking::slot(port), PortTracking::NONE, 0).expect("CT_PORTS");
     }
 }

@@ -25,8 +25,9 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-ebpf/src/helpers.rs", "calls the kernel's helpers"),
     ("overlay-ebpf/src/hooks.rs", "creates the packet and the context of a run"),
     ("overlay-ebpf/src/main.rs", "exports the programs and the licence by name"),
-    ("overlay-ebpf/src/maps/connections.rs", "accesses the connection table"),
+    ("overlay-ebpf/src/maps/connections/table.rs", "accesses the connection table"),
     ("overlay-ebpf/src/maps/connections/races.rs", "accesses the connection table"),
+    ("overlay-ebpf/src/maps/connections/room.rs", "counts connections"),
     ("overlay-ebpf/src/maps/counters.rs", "increments per-CPU counters"),
     ("overlay-ebpf/src/maps/direct.rs", "reads the deadlines and the clock"),
     ("overlay-ebpf/src/maps/events.rs", "accesses the ring buffer of events and its counters"),
@@ -64,6 +65,7 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
     ("overlay-user/crates/util/src/heap.rs", "calls the C allocator"),
     ("tests/lab/src/bpf.rs", "calls bpf(2) to clear and pin maps of any type"),
     ("tests/src/wire.rs", "binds packet sockets to devices"),
+    ("tests/src/delay.rs", "creates TAP devices"),
     ("tests/tests/fuzz/paths/context.rs", "calls bpf(2) to read a per-CPU value as bytes"),
 ];
 

@@ -21,8 +21,6 @@ pub const MIN_CONNECTIONS: u32 = 1 << 6;
 pub const MAX_CONNECTIONS: u32 = 1 << 24;
 /// Capacity of `FRAGMENTS`, in datagrams.
 pub const MAX_FRAGMENTED: u32 = 1 << 13;
-/// A client may have this many times as many connections as the table has room left.
-const SHARE_FACTOR: u64 = 8;
 /// Number of slots in `CT_PORTS` and `CT_SHARES`.
 pub const PORT_SLOTS: u32 = 1 << 14;
 
@@ -103,7 +101,7 @@ map_type! {
         pub progress: Progress,
         /// `ConntrackConfig::generation` when the backend was last known to be serving, or the policy to allow it.
         pub generation: u32,
-        /// In an original entry with `Connection::BYPASS`, as in `Published`. Other entries do not use these fields.
+        /// In an original entry with `Connection::BYPASS`, as in `Published`. See also `LOCAL` and `ROUTED_BACK`.
         pub host_port: u32,
         /// See `host_port`.
         pub vip: Ip16,
@@ -145,6 +143,9 @@ impl Connection {
     pub const PUBLISHED: u16 = 1 << 13;
     /// With `BYPASS` or `ALIAS`: the backend is on this node. `host_port` is its port, where the replies are outbound.
     pub const LOCAL: u16 = 1 << 14;
+    /// With `SERVICE`, at the host's port: the backend is on this node, and its egress route returns its replies to the host.
+    /// So the backend's port, which is `host_port`, needs no `RETURN_PATH`.
+    pub const ROUTED_BACK: u16 = 1 << 15;
 
     /// Whether the first reply establishes the connection of an original entry. A UDP client may never send again, and must
     /// keep its entry; DNS queries are too many for that, and need none afterwards.
@@ -200,94 +201,31 @@ impl Connection {
     /// The index of the connection's class in `ConntrackUsage`.
     #[inline(always)]
     pub const fn class(&self) -> usize {
-        ((self.flags / Self::EXTERNAL) & 1) as usize
+        Self::class_of(self.flags)
+    }
+
+    /// Like `class`, for an entry with these flags.
+    #[inline(always)]
+    pub const fn class_of(flags: u16) -> usize {
+        ((flags / Self::EXTERNAL) & 1) as usize
     }
 
     /// Whether an assured entry counts against its port's share of the table, in `CT_SHARES`.
     #[inline(always)]
     pub const fn is_in_share(&self) -> bool {
-        !self.has(Self::REPLY | Self::EXTERNAL | Self::POLICY)
+        Self::is_share_of(self.flags)
+    }
+
+    /// Like `is_in_share`, for an entry with these flags.
+    #[inline(always)]
+    pub const fn is_share_of(flags: u16) -> bool {
+        flags & (Self::REPLY | Self::EXTERNAL | Self::POLICY) == 0
     }
 
     /// Whether an original entry or a reservation has timed out.
     #[inline(always)]
     pub const fn is_expired(&self, protocol: u8, timeouts: &Timeouts, now: Seconds) -> bool {
         self.progress.idle(now).0 > self.progress.timeout(protocol, self.has(Self::EXTERNAL), timeouts).0
-    }
-}
-
-map_type! {
-    /// The value of `CT_CONFIG`, a one-element array that the agent writes.
-    pub struct ConntrackConfig {
-        /// The idle timeouts.
-        pub timeouts: Timeouts,
-        /// Incremented when a backend stops serving or a policy changes, so that flows are checked again. The highest
-        /// bit is `INCOMPLETE`.
-        pub generation: u32,
-        /// Maximum number of established connections.
-        pub max: u32,
-        /// How many of those may belong to external clients.
-        pub max_external: u32,
-        /// Per class: the connections that the agent has added, less those that it has removed.
-        pub adjustment: [i64; 2],
-    } size 56, align 8
-}
-
-map_type! {
-    /// The value of `CT_USAGE`, a one-element array of counters that the programs increment. Index 0 is for local
-    /// clients and the whole table, index 1 for external clients and their quota.
-    pub struct ConntrackUsage {
-        /// Connections added to `CONNECTIONS`.
-        pub added: [u64; 2],
-        /// Connections removed from it.
-        pub removed: [u64; 2],
-        /// Packets dropped because that limit was reached.
-        pub refused: [u64; 2],
-    } size 48, align 8
-}
-
-impl ConntrackConfig {
-    /// Set in `generation` until the table has all connections of the one that it replaces.
-    pub const INCOMPLETE: u32 = 1 << 31;
-
-    /// The number of established connections of a class.
-    #[inline(always)]
-    pub const fn used(&self, usage: &ConntrackUsage, class: usize) -> u64 {
-        let counted = usage.added[class].wrapping_sub(usage.removed[class]).cast_signed();
-        let used = counted.wrapping_add(self.adjustment[class]);
-        if used < 0 { 0 } else { used.cast_unsigned() }
-    }
-
-    /// How many connections one client may have now. It shrinks as the table fills, so the room that is left goes to
-    /// those who have least (Choudhury and Hahne, "Dynamic queue length thresholds").
-    #[inline(always)]
-    pub const fn share(&self, used: u64) -> u64 {
-        (self.max as u64).saturating_sub(used) * SHARE_FACTOR
-    }
-
-    /// The index of the limit that keeps out another connection of a class, if any. With `half`, half of each limit
-    /// applies.
-    #[inline(always)]
-    pub const fn reached_limit(&self, usage: &ConntrackUsage, class: usize, half: bool) -> Option<usize> {
-        self.reached_fraction(usage, class, half as u32)
-    }
-
-    /// Like `reached_limit`, with each limit halved this many times.
-    #[inline(always)]
-    pub const fn reached_fraction(
-        &self,
-        usage: &ConntrackUsage,
-        class: usize,
-        halvings: u32,
-    ) -> Option<usize> {
-        let (local, external) = (self.used(usage, 0), self.used(usage, 1));
-        if local + external >= (self.max >> halvings) as u64 {
-            Some(0)
-        } else if class != 0 && external >= (self.max_external >> halvings) as u64 {
-            Some(1)
-        } else {
-            None
-        }
     }
 }
 
@@ -333,29 +271,24 @@ impl PortTracking {
     /// Sets the flags that a connection needs, given its original entry or its reservation.
     #[inline(always)]
     pub const fn add(&mut self, original: &Connection) {
-        if original.has(Connection::EXTERNAL) && self.has_external == 0 {
-            self.has_external = 1;
-        }
-        if original.has(Connection::BYPASS) && self.has_bypass == 0 {
-            self.has_bypass = 1;
-        }
-        if original.has(Connection::FROM_POD | Connection::PUBLISHED) {
-            self.has_direct = 1;
-            if original.has(Connection::PUBLISHED) {
-                self.has_published = 1;
-            }
-        }
-        if original
+        raise(&mut self.has_external, original.has(Connection::EXTERNAL));
+        raise(&mut self.has_bypass, original.has(Connection::BYPASS));
+        raise(&mut self.has_direct, original.has(Connection::FROM_POD | Connection::PUBLISHED));
+        raise(&mut self.has_published, original.has(Connection::PUBLISHED));
+        if !original
             .has(Connection::RETURN_PATH | Connection::RESERVATION | Connection::POLICY | Connection::LOCAL)
         {
-            return;
+            raise(&mut self.is_client, true);
+            raise(&mut self.has_direct, !original.has(Connection::SERVICE));
         }
-        if self.is_client == 0 {
-            self.is_client = 1;
-        }
-        if !original.has(Connection::SERVICE) {
-            self.has_direct = 1;
-        }
+    }
+}
+
+/// Sets a flag of `PortTracking`. Every CPU reads its cache line for every packet, so it is written only once.
+#[inline(always)]
+const fn raise(flag: &mut u8, is_needed: bool) {
+    if is_needed && *flag == 0 {
+        *flag = 1;
     }
 }
 

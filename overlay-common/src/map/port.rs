@@ -158,6 +158,20 @@ impl Port {
         self.is_first(0, ip) || self.is_first(1, ip)
     }
 
+    /// Quick check that an address is in no prefix of a port that has only its own and its link-local address. `false` is
+    /// inconclusive.
+    #[inline(always)]
+    pub fn is_foreign(&self, ip: Ip16) -> bool {
+        let [first, second, third, fourth, ..] = &self.prefixes;
+        let masks =
+            first.mask.halves().1 & second.mask.halves().1 & third.mask.halves().1 & fourth.mask.halves().1;
+        masks == u64::MAX
+            && fourth.addr == Ip16::ZERO
+            && ip != first.addr
+            && ip != second.addr
+            && ip != third.addr
+    }
+
     /// The MAC addresses and prefixes in use.
     pub fn allowed(&self) -> (impl Iterator<Item = MacAddr>, impl Iterator<Item = Prefix>) {
         (

@@ -1,11 +1,11 @@
 //! When a flow is worth a host connection, and when it loses too much there.
 
-use super::{Ending, HostKey, Millis, Segment, is_after, is_just_before};
-use crate::{Ip16, map::map_type};
+use super::{Ending, HostKey, Millis, Segment, is_after, is_just_before, requests::Requests};
+use crate::{Ip16, copy, map::map_type};
 
 /// A flow is offered after this many bytes.
 pub const THRESHOLD_BYTES: u32 = 256 << 10;
-/// Likewise on a path that is known to work. Below that, the handshake costs more than it saves.
+/// Likewise for a flow that will probably go on, on a path that is known to work. Below that, the handshake costs more than it saves.
 pub const EARLY_THRESHOLD_BYTES: u32 = 64 << 10;
 /// A flow's losses are compared after this many episodes.
 const SAMPLE_EPISODES: u32 = 16;
@@ -145,14 +145,15 @@ map_type! {
         pub host: HostKey,
         /// Its losses in VXLAN.
         pub(super) losses: Losses,
-        reserved: [u32; 3],
+        requests: Requests,
         /// When it last sent.
         active: Millis,
         /// Keeps it in VXLAN after its host connections have failed.
         pub backoff: Backoff,
         /// The sequence number from which its bytes count towards an offer.
         start: u32,
-        pad: u32,
+        /// The sequence number of its first GSO packet; 0 if that is unknown.
+        first: u32,
     } size 80, align 8
 }
 
@@ -160,9 +161,51 @@ impl BulkFlow {
     /// Makes this a flow whose next sequence number is `seq`.
     #[inline(always)]
     pub const fn open(&mut self, seq: u32, now: Millis) {
-        (self.host.ports, self.backoff) = (0, Backoff::NONE);
+        (self.host.ports, self.backoff, self.first) = (0, Backoff::NONE, seq);
+        self.requests.clear();
         self.losses.clear();
         self.resume(seq, now);
+    }
+
+    /// Gives it a new host connection.
+    #[inline(always)]
+    pub const fn connect(&mut self, host: &HostKey) {
+        copy(&mut self.host, host);
+        self.requests.wake();
+    }
+
+    /// Follows the sizes of its requests and responses. Precedes `send`. `is_bulk`: the segment is a GSO packet.
+    #[inline(always)]
+    pub const fn observe(&mut self, segment: &Segment, is_bulk: bool, now: Millis) {
+        if self.is_quiet() {
+            self.resume(segment.seq, now);
+        }
+        self.requests.send(segment, is_bulk, self.bytes() >= EARLY_THRESHOLD_BYTES);
+    }
+
+    /// Whether it has lately had only small requests and responses, which are cheaper in VXLAN.
+    #[inline(always)]
+    pub const fn is_quiet(&self) -> bool {
+        self.requests.is_quiet()
+    }
+
+    /// Given its last segment, whether an early start would have been worth its handshake. `None` if it was too short for one.
+    #[inline(always)]
+    pub const fn was_long(&self, last: &Segment) -> Option<bool> {
+        let bytes = last.end().wrapping_sub(self.first);
+        if self.first != 0 && bytes >= EARLY_THRESHOLD_BYTES { Some(bytes >= THRESHOLD_BYTES) } else { None }
+    }
+
+    /// Whether it has carried more than one bulk transfer, like a connection of a pool.
+    #[inline(always)]
+    pub const fn is_reused(&self) -> bool {
+        self.requests.is_reused()
+    }
+
+    /// What it has sent since it returned to VXLAN.
+    #[inline(always)]
+    const fn bytes(&self) -> u32 {
+        self.losses.sent.wrapping_sub(self.start)
     }
 
     /// Returns to VXLAN, at a sequence number.
@@ -184,7 +227,7 @@ impl BulkFlow {
     /// Whether it has sent this many bytes in VXLAN, and may be offered.
     #[inline(always)]
     pub const fn is_ready(&self, threshold_bytes: u32, now: Millis) -> bool {
-        self.losses.sent.wrapping_sub(self.start) >= threshold_bytes && !self.backoff.is_waiting(now)
+        self.bytes() >= threshold_bytes && !self.backoff.is_waiting(now)
     }
 
     /// Records a segment on either path.

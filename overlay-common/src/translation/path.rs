@@ -24,7 +24,7 @@ impl Advice {
 }
 
 map_type! {
-    /// The value of `BULK_PATHS`, whose key is a VTEP's address.
+    /// The value of `BULK_PATHS`, whose key is a VTEP's address. All CPUs read it, so a success writes it only if it changes.
     pub struct Path {
         /// Keeps new flows in VXLAN.
         pub backoff: Backoff,
@@ -51,10 +51,12 @@ impl Path {
     /// Records that a host connection is established. It may yet fail, so the failures stay.
     #[inline(always)]
     pub const fn establish(&mut self) {
-        (self.ending, self.has_worked) = (Ending::Finished as u8, 1);
+        if self.ending != Ending::Finished as u8 || !self.has_worked() {
+            (self.ending, self.has_worked) = (Ending::Finished as u8, 1);
+        }
     }
 
-    /// Records that a host connection carries its flow well. All CPUs read the entry, so it is written only if it changes.
+    /// Records that a host connection carries its flow well.
     #[inline(always)]
     pub const fn confirm(&mut self) {
         if self.ending | self.failures != 0 {

@@ -13,13 +13,15 @@ use crate::{helpers::zero, maps::Network};
 pub(crate) struct Source {
     /// VNI in host order.
     pub(crate) vni: u32,
+    /// The flags of the port.
+    pub(crate) flags: u32,
     slice: Slice,
 }
 
 impl Source {
     #[inline(always)]
     pub(crate) const fn of(port: &Port) -> Self {
-        Self { vni: port.vni(), slice: port.slice }
+        Self { vni: port.vni(), flags: port.flags, slice: port.slice }
     }
 
     #[inline(always)]
@@ -51,7 +53,7 @@ impl Hop {
         Self { fdb, dst: zero(), src: zero(), vni, mtu: 0, is_routed: false }
     }
 
-    /// Keeps the local endpoint's port from tracking a packet whose connection has its reply entry there.
+    /// Keeps the local endpoint's port from tracking a packet whose connection needs no return path there.
     #[inline(always)]
     pub(crate) const fn skip_tracking(&mut self) {
         self.fdb = Fdb::local(self.fdb.to()).with_policy(self.fdb.has_policy());

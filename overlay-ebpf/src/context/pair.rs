@@ -1,8 +1,8 @@
 //! The two entries of a connection, and their moves between the maps.
 
-use overlay_common::{DropReason, map::Connection};
+use overlay_common::{DropReason, header::protocol, map::Connection};
 
-use crate::maps::{self, Added, Slot, Stored};
+use crate::maps::{self, Added, Room, Slot, Stored};
 
 /// An entry and its twin.
 #[repr(C)]
@@ -54,6 +54,37 @@ impl Pair {
         self.this().delete();
     }
 
+    /// Stores the entries of a new flow, in `CONNECTIONS` if that has room. `Added::Exists`: another flow has its reply key.
+    #[inline(always)]
+    pub(crate) fn insert(&mut self) -> Result<Added, DropReason> {
+        let (this, twin) = self.both();
+        let mut room = Ok(());
+        let is_admitted = this.admit(|| {
+            if this.key.protocol == protocol::TCP {
+                room = maps::check_room(this.key.ifindex, this.entry.flags, Room::Whole);
+            }
+            room.is_ok()
+        });
+        room?;
+        // The original comes first: another CPU would take a reply entry without one for a leftover.
+        let assured = if is_admitted { this.assure() } else { Added::NoMemory };
+        if assured != Added::Yes && !this.store() {
+            return Err(DropReason::KernelRefused);
+        }
+        let added = if assured == Added::Yes { twin.assure() } else { twin.add() };
+        // Another CPU may be opening the same flow, such as a resolver's second query.
+        if added != Added::Yes && !(twin.load(true).is_some() && twin.entry.id == this.entry.id) {
+            if assured == Added::Yes {
+                this.delete_assured();
+            }
+            return Ok(Added::Exists);
+        }
+        if assured == Added::NoMemory && added == Added::Yes {
+            this.enter_lru();
+        }
+        Ok(Added::Yes)
+    }
+
     /// Copies the entries to `CONNECTIONS`. Those in the LRU map stay until they are evicted: another CPU may just have
     /// missed in `CONNECTIONS`, and be about to look there.
     #[inline(always)]
@@ -62,6 +93,7 @@ impl Pair {
         // The original comes first and goes last, so the agent may delete a reply entry that has none.
         match original.assure() {
             Added::Yes if reply.assure() != Added::NoMemory => {
+                original.leave_lru();
                 if original.merge_from_lru() {
                     reply.delete_assured();
                     original.delete_assured();
@@ -78,12 +110,12 @@ impl Pair {
         Err(maps::refuse(0))
     }
 
-    /// Moves the entries of a closed connection to the LRU map, where its last packets find them.
+    /// Moves the entries of a flow that has ended to the LRU map, where its last packets find them.
     #[inline(always)]
     pub(crate) fn demote(&mut self) {
         let (original, reply) = self.ordered();
-        original.store_again();
-        reply.store_again();
+        // A socket that sends to itself has one key for both entries, and only the original has the new state.
+        let _stored = (reply.store(), original.store());
         reply.delete_assured();
         original.delete_assured();
     }

@@ -8,8 +8,8 @@
 //!
 //! 1. `conntrack::parse` derives the key. An ICMP error gets that of the packet that it quotes, and a later fragment
 //!    follows its first one.
-//! 2. `follow` finds the connection and updates its state. An expired entry counts as missing. A connection starts in
-//!    an LRU map, moves to `CONNECTIONS` once it is established (`table_full`), and moves back when it closes.
+//! 2. `follow` finds the connection and updates its state. An expired entry counts as missing. A connection is in
+//!    `CONNECTIONS` until it ends, and then in an LRU map. One that finds no room at first starts there too (`table_full`).
 //! 3. `open` creates a connection. If another one has the translated tuple, it gets another source port, from the whole
 //!    range (`no_source_port`).
 //! 4. `nat` changes addresses, ports and checksums, also inside ICMP errors.
@@ -23,6 +23,7 @@ mod follow;
 mod nat;
 mod open;
 pub(crate) mod parse;
+pub(crate) mod routed_back;
 
 use overlay_common::{
     DropReason,
@@ -86,10 +87,18 @@ pub(crate) fn may_clash(pkt: &Skb, flow: &Flow) -> bool {
         }
 }
 
+/// Whether a packet to the gateway may take the tuple of an external client's connection.
+#[inline(always)]
+pub(crate) fn may_clash_with_external(pkt: &Skb, flow: &Flow) -> bool {
+    flow.protocol == protocol::TCP
+        && is_syn_or_reset(pkt, flow)
+        && maps::port_tracking(pkt.ifindex()).has_external != 0
+}
+
 #[inline(always)]
 fn is_syn_or_reset(pkt: &Skb, flow: &Flow) -> bool {
     let flags = pkt.read::<[u8; 2]>(flow.transport() + tcp::FLAGS - 1);
-    flags.is_none_or(|[_, flags]| flags & (tcp::SYN | tcp::RST) != 0)
+    flags.is_none_or(|[_, flags]| tcp::is_syn(flags) || flags & tcp::RST != 0)
 }
 
 /// Tracks a packet from an endpoint, without changing it. `delivery` is that of its FDB entry.
@@ -132,7 +141,8 @@ pub(crate) fn inbound(
     is_client: bool,
     is_published: bool,
 ) -> Result<bool, DropReason> {
-    let may_be_external = is_published && !parse::has_derived_source(pkt);
+    let may_be_external =
+        is_published && mark::firewall(pkt.mark()) != mark::ADMITTED && !parse::has_derived_source(pkt);
     // A packet that cannot be parsed belongs to no connection, and is the endpoint's to drop.
     if !(is_client || may_be_external)
         || parse::packet(pkt, cx, ifindex, ConnectionKey::INBOUND) != Ok(Parsed::Flow)

@@ -17,6 +17,7 @@ mod connection;
 mod entry;
 mod multicast;
 mod pickup;
+mod progress;
 mod rules;
 
 pub(crate) use self::{

@@ -91,9 +91,11 @@ const fn clients(mark: u32) -> u8 {
 #[inline(always)]
 fn find(key: &mut VipKey) -> Option<Vip> {
     for _ in VipKey::INTERNAL..VipKey::NODE {
-        if key.clients != VipKey::INTERNAL && maps::vip(key).is_none() {
-            key.clients -= 1;
+        let vip = maps::vip(key);
+        if vip.is_some() || key.clients == VipKey::INTERNAL {
+            return vip;
         }
+        key.clients -= 1;
     }
     maps::vip(key)
 }

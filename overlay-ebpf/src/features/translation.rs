@@ -20,6 +20,7 @@ pub(crate) mod guard;
 pub(crate) mod message;
 pub(crate) mod offer;
 mod parse;
+mod quiet;
 pub(crate) mod receive;
 mod rewrite;
 pub(crate) mod send;
@@ -36,12 +37,6 @@ use crate::{context::Bulk, maps};
 #[inline(always)]
 const fn own_vtep<'c>(config: &'c NodeConfig, peer: &Ip16) -> &'c Ip16 {
     if peer.is_v4() { &config.vtep_v4 } else { &config.vtep_v6 }
-}
-
-/// Whether one of these ports is that of host connections, which has the number of the VXLAN port.
-#[inline(always)]
-const fn has_host_port(config: &NodeConfig, ports: u32) -> bool {
-    ports as u16 == config.udp_port() || (ports >> 16) as u16 == config.udp_port()
 }
 
 /// The last host connection of the flow in `Bulk::key`. Writes its key to `Bulk::host`.

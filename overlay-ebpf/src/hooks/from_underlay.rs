@@ -42,6 +42,7 @@ use crate::{
         bypass::{self, Balanced},
         deliver,
         direct::{self, receive::Arrival},
+        fast_path::has_other_ports,
         multicast, probe,
         translation::{self, receive::Arrival as Segment},
     },
@@ -108,7 +109,8 @@ fn receive<const DECRYPTED: bool, const FULL: bool>(
         fast_path::decapsulate(pkt, &to).map_err(dropped)?;
         return deliver(pkt, cx, to.fdb, true).map_err(dropped);
     }
-    if FULL {
+    let is_foreign = has_other_ports(pkt);
+    if FULL && !is_foreign {
         match translation::receive::check(pkt, cx) {
             Ok(Segment::NotTranslated) => {}
             Ok(Segment::Restored) => return deliver_to_hop(pkt, cx, true),
@@ -125,7 +127,7 @@ fn receive<const DECRYPTED: bool, const FULL: bool>(
             Err(reason) => return Err(dropped(cx, reason)),
         }
     }
-    if !DECRYPTED && shares_vni() && slow_path::owner(pkt) == Owner::VxlanDevice {
+    if is_foreign || !DECRYPTED && shares_vni() && slow_path::owner(pkt) == Owner::VxlanDevice {
         return Ok(Verdict::Pass);
     }
     let decision = if DECRYPTED { slow_path::decrypted(pkt, cx) } else { slow_path::unencrypted(pkt, cx) };

@@ -24,7 +24,7 @@ use overlay_common::{
 
 use self::segments::forged;
 use crate::{
-    features::{direct, probe, translation},
+    features::{direct, fast_path::has_other_ports, probe, translation},
     maps,
     packet::{
         Skb,
@@ -55,6 +55,9 @@ pub(super) fn run<const LINK: usize, const FULL: bool>(pkt: &mut Skb) -> Result<
             return direct::probe::unwrap(pkt).map_err(Dropped::without_vni);
         }
         direct::guard::check(pkt)?;
+    }
+    if LINK != 0 && has_other_ports(pkt) {
+        return Ok(Verdict::Pass);
     }
     if FULL {
         translation::guard::check(pkt)?;

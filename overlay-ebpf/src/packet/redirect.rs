@@ -11,9 +11,11 @@ use aya_ebpf::{
 };
 use overlay_common::{DropReason, vxlan::Via};
 
-use super::skb::Skb;
+use super::skb::{ETH, Skb};
 use crate::verdict::Verdict;
 
+/// `ETH_MIN_MTU`.
+const MIN_MTU: usize = 68;
 /// `BPF_F_INGRESS`.
 const INGRESS: u64 = 1;
 
@@ -72,6 +74,10 @@ impl Skb {
     /// The MTU of a device, if the frame or its GSO segments exceed it.
     #[inline(always)]
     pub(crate) fn exceeded_mtu(&self, ifindex: u32) -> Option<u16> {
+        // Most ACKs need no lookup of the device.
+        if self.len() <= ETH + MIN_MTU {
+            return None;
+        }
         let mut mtu = 0;
         // SAFETY: the context is the one the program was called with, and `mtu` is live during the call.
         let result =

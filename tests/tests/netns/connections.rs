@@ -5,7 +5,9 @@ mod differential;
 mod flood;
 mod lifetime;
 mod limits;
+mod local_backend;
 mod migration;
+mod pending;
 mod tunnels;
 mod tuples;
 
@@ -104,6 +106,23 @@ fn small_table_refuses_expires_and_resizes() {
             ("a full table", limits::full_table_refuses_until_connections_close),
             ("a removed backend", lifetime::entries_of_a_removed_backend_expire),
             ("status after the refusals", limits::status_recovers),
+        ],
+    );
+}
+
+#[test]
+fn a_busy_table_keeps_pending_flows_and_local_backends() {
+    let mut site = ServiceLab::new("connbusy", 2);
+    site.configure_with(pending::MAX, pending::MAX / 2, [120; 2]);
+    site.lab.cluster.networks[0].options += local_backend::EGRESS;
+    site.start();
+    run(
+        &mut site,
+        &[
+            ("equal source ports through two nodes", tuples::equal_ports_through_two_nodes),
+            ("the end of egress", local_backend::outlasts_the_egress_route),
+            ("queries beside short connections", pending::queries_outlast_short_connections),
+            ("evictions", pending::evictions_are_counted),
         ],
     );
 }

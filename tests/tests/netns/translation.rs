@@ -1,9 +1,11 @@
 //! Translation of bulk TCP, through a router that filters like a cloud's.
 
+mod capacity;
 mod faults;
 mod firewalls;
 mod router;
 mod shapes;
+mod sizes;
 
 use std::{
     net::{IpAddr, SocketAddr},

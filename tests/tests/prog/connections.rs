@@ -75,6 +75,12 @@ fn each_state_expires_by_its_own_timeout() {
     assert!(is_open(&kernel, 1), "an idle connection of a local client");
 }
 
+/// A flood takes its port's part of an eighth of the table, and a thirty-second of the rest.
+fn assert_leaves_room(kernel: &Kernel) {
+    let [used, _] = kernel.services.established();
+    assert!((2048 / 8..2048 / 7).contains(&used), "{used}");
+}
+
 #[test]
 fn a_syn_flood_over_all_ports_evicts_no_connection() {
     let kernel = kernel(&[REMOTE]);
@@ -88,7 +94,8 @@ fn a_syn_flood_over_all_ports_evicts_no_connection() {
     assert!(is_open(&kernel, 1000));
     assert!(kernel.services.lru.keys().count() < 10_000, "the control: half-open connections were evicted");
     connect(&kernel, 20_000);
-    assert_eq!(kernel.services.established(), [2, 0]);
+    assert!(is_open(&kernel, 20_000));
+    assert_leaves_room(&kernel);
 }
 
 #[test]
@@ -97,9 +104,11 @@ fn lookups_evict_no_subscription() {
     let has_reply = |ports| delivered(&kernel, &udp(&REMOTE, &OWN, ports)) == udp(&SERVICE, &OWN, ports);
     for port in [5683, 53] {
         sent(&kernel, &udp(&OWN, &SERVICE, (1000, port)));
-        assert!(has_reply((port, 1000)));
+        // `sent` runs the program twice.
+        assert!(has_reply((port, 1000)) && has_reply((port, 1000)));
     }
     sent(&kernel, &udp(&OWN, &SERVICE, (1001, 5683)));
+    assert_eq!(kernel.services.established(), [2, 0], "an answered lookup takes no room");
     for port in 2000..62_000 {
         kernel.verdict(
             Hook::FromContainer,
@@ -111,7 +120,7 @@ fn lookups_evict_no_subscription() {
     assert!(has_reply((5683, 1000)));
     assert!(has_reply((5683, 1001)), "its first reply");
     assert!(kernel.services.lru.keys().count() < 10_000, "the control: lookups were evicted");
-    assert_eq!(kernel.services.established(), [2, 0], "an answered lookup takes no room");
+    assert_leaves_room(&kernel);
 }
 
 #[test]

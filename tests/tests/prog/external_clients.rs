@@ -94,8 +94,7 @@ fn host_port_accepts_only_packets_marked_as_published() {
         assert_eq!(services::delivered(&kernel, &reply), back);
     }
     // External connections use no entries in the containers' flow tables.
-    assert_eq!((kernel.services.established(), kernel.services.lru.keys().count()), ([0, 1], 0));
-    assert_eq!(kernel.services.lru_external.keys().count(), 4);
+    assert_eq!((kernel.services.established(), kernel.services.lru.keys().count()), ([0, 2], 0));
     // The mark is ignored on a container's port.
     let kernel = self::kernel(&[REMOTE], false);
     let outcome = marked(&kernel, &services::tcp(&external, &SERVICE, ports, "S"), mark::PUBLISHED);
@@ -160,7 +159,7 @@ fn all_fragments_of_a_reply_return_to_the_client() {
 #[test]
 fn only_external_clients_are_tracked() {
     let kernel = kernel(&[], false);
-    let tracked = || kernel.services.lru_external.keys().count();
+    let tracked = || kernel.services.assured.keys().count();
     for frame in [services::udp(&REMOTE, &OWN, (40_000, 53)), tcp_v6(&REMOTE, &OWN, (40_000, 80), true)] {
         kernel.redirects(Hook::FromUnderlay, &vxlan(VTEP, VNI, &frame), Counter::FromUnderlay);
         assert_eq!(tracked(), 0, "an endpoint of the network");

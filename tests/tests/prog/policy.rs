@@ -185,7 +185,7 @@ fn only_allowed_connections_and_their_replies_pass() {
         {
             assert!(guarded.passes(&frame));
         }
-        assert_eq!(guarded.entries()[0], 0, "a closed connection may be evicted");
+        assert_eq!(guarded.entries(), [2, 2], "SCTP is pending, and TCP and DNS have ended");
     }
 }
 

@@ -88,7 +88,7 @@ fn assert_every_race_closes(name: &str, kernel: &Kernel, server: EndpointAddrs) 
     let programs = Programs { by_direction: [Hook::FromContainer, Hook::FromUnderlay].map(open), server };
     programs.play("S <SA A");
     assert_eq!(kernel.services.established(), [PORTS.len() as u64, 0], "the control");
-    let (duration, mut connections) = (Duration::from_millis(if full() { 10_000 } else { 200 }), 0);
+    let (duration, mut connections) = (Duration::from_millis(if full() { 5000 } else { 100 }), 0);
     let left_open = RACES.map(|(before, racing, after)| {
         let (start, mut open) = (Instant::now(), 0);
         while start.elapsed() < duration {
@@ -107,6 +107,12 @@ fn assert_every_race_closes(name: &str, kernel: &Kernel, server: EndpointAddrs) 
 
 #[test]
 fn no_fin_or_reset_is_lost_in_a_handshake() {
-    assert_every_race_closes("to a VIP", &services::kernel(&[REMOTE]), SERVICE);
-    assert_every_race_closes("under a policy", &policy::allowing(80), REMOTE);
+    for (name, mut kernel, server) in
+        [("to a VIP", services::kernel(&[REMOTE]), SERVICE), ("under a policy", policy::allowing(80), REMOTE)]
+    {
+        assert_every_race_closes(name, &kernel, server);
+        // Most handshakes then start in the LRU map, and move to `CONNECTIONS` during the race.
+        kernel.services.configure(|config| config.max = 80);
+        assert_every_race_closes(&format!("{name}, in a small table"), &kernel, server);
+    }
 }

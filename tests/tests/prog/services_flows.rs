@@ -45,12 +45,12 @@ fn open(kernel: &Kernel, to: &EndpointAddrs) {
 }
 
 #[test]
-fn connection_is_assured_from_its_handshake_until_both_fins() {
+fn connection_is_assured_from_its_syn_until_both_fins() {
     let kernel = kernel(&[REMOTE]);
     sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "S"));
     let reply = delivered(&kernel, &tcp(&REMOTE, &OWN, REPLY_PORTS, "SA"));
     assert_eq!(reply, tcp(&SERVICE, &OWN, REPLY_PORTS, "SA"));
-    assert_eq!((connections(&kernel), kernel.services.lru.keys().count()), (0, 2), "half open");
+    assert_eq!((connections(&kernel), kernel.services.lru.keys().count()), (2, 0), "half open");
     sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "A"));
     assert_eq!((connections(&kernel), kernel.services.established()), (2, [1, 0]));
     sent(&kernel, &tcp(&OWN, &SERVICE, PORTS, "FA"));

@@ -103,6 +103,9 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Cluster, "faults::explain_names_"),
     // A starved CPU stalls packets, so the path is not clean.
     (Tier::Netns, "translation::shapes::no_generated"),
+    // Each keeps the CPUs busy for half a minute or more.
+    (Tier::Netns, "translation::capacity::past_"),
+    (Tier::Netns, "translation::faults::no_fault_breaks_a_delayed_"),
     // These need the NICs of the tier `vm`.
     (Tier::Netns, "nics::"),
     // Slow variations of `restart::` over IPv4, and of `growth::growing_maps`.

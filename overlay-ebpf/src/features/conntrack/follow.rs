@@ -11,7 +11,8 @@ use overlay_common::{
 
 use crate::{
     context::{ContextCell, Tracking},
-    maps::{self, Room, Stored},
+    features::fast_path,
+    maps::{self, Placement, Room, Stored},
     stage::{stage, stage_enum},
 };
 
@@ -54,7 +55,7 @@ stage_enum!(
     enum Move {
         /// It is now established.
         Promote,
-        /// It has closed.
+        /// It has ended, or has no room.
         Demote,
         /// The backend has its tuple already, which is therefore reserved.
         Clash,
@@ -126,6 +127,7 @@ stage!(
                 let flags = Connection::RESERVATION | reply.entry.flags & Connection::EXTERNAL;
                 reserved.entry.set_identity(&reply.key, &reply.entry.mac, flags, *now);
                 reserved.store();
+                reply.delete_assured();
                 original.delete();
             }
         }
@@ -166,12 +168,19 @@ impl Tracking {
             || !this.is_assured
             || flags & (tcp::FIN | tcp::RST) != 0
             || this.entry.progress.is_closing()
-            || protocol == protocol::TCP && !this.entry.sequence.is_near(&self.headers.numbers)
+            || if protocol == protocol::TCP {
+                !this.entry.sequence.is_near(&self.headers.numbers)
+            } else {
+                this.entry.progress.state == Progress::REPLIED
+            }
         {
             let Some(twin) = self.packet.load_twin() else { return Ok(Lookup::Unknown) };
             if is_reply {
                 stored = twin;
             }
+        }
+        if self.follow_steady(own, stored) {
+            return Ok(Lookup::Tracked);
         }
         let original = &self.packet.ordered().0.entry;
         if original.is_expired(protocol, &config.timeouts, self.now) {
@@ -203,6 +212,23 @@ impl Tracking {
             return Ok(Lookup::Tracked);
         }
         self.advance(stored, Segment { protocol, flags, is_reply }, is_rechecked)
+    }
+
+    /// A shortcut for most packets of an established connection, whose original entry is `stored`. Returns whether it applied.
+    #[inline(always)]
+    fn follow_steady(&mut self, own: Stored, stored: Stored) -> bool {
+        let segment = Segment { is_reply: self.packet.is_reply(), ..self.segment() };
+        let (original, is_tcp) = (self.packet.ordered().0, segment.protocol == protocol::TCP);
+        let is_steady = fast_path::is_enabled()
+            && original.entry.progress.is_steady(segment.flags, self.now)
+            && original.is_assured
+            && !self.headers.is_error()
+            && (is_tcp || original.entry.generation == self.generation);
+        if is_steady && is_tcp {
+            stored.set_awaiting(original.entry.id, original.entry.progress.awaiting_after(segment));
+            self.follow_sequence(own, true);
+        }
+        is_steady
     }
 
     /// Records a segment's numbers in its `own` entry, and returns whether its receiver may accept it.
@@ -246,19 +272,24 @@ impl Tracking {
         if is_rechecked {
             entry.generation = self.generation;
         }
-        // Another CPU may be promoting the connection that a RST ends.
-        let may_be_assured = original.is_assured || segment.flags & tcp::RST != 0;
-        let room = if is_tcp { Room::Whole } else { Room::Half };
-        match (may_be_assured, entry.progress.state == Progress::ESTABLISHED) {
-            (true, false) if is_tcp => return Ok(Lookup::Demote),
-            // Without room, other flows than TCP stay in the LRU map.
-            (false, true) => match maps::check_room(original.key.ifindex, entry.flags, room) {
-                Ok(()) => return Ok(Lookup::Promote),
-                Err(reason) if is_tcp => return Err(reason),
-                Err(_) => {}
-            },
-            _ => {}
+        match original.place(before, segment.flags) {
+            Placement::Unchanged => {}
+            Placement::Ended => return Ok(Lookup::Demote),
+            Placement::Established => {
+                let room = if is_tcp { Room::Whole } else { Room::Half };
+                match (
+                    maps::check_room(original.key.ifindex, original.entry.flags, room),
+                    original.is_assured,
+                ) {
+                    (Ok(()), false) => return Ok(Lookup::Promote),
+                    (Err(reason), _) if is_tcp => return Err(reason),
+                    // Without room, other flows than TCP work from the LRU map.
+                    (Err(_), true) => return Ok(Lookup::Demote),
+                    _ => {}
+                }
+            }
         }
+        let entry = &original.entry;
         stored.update(entry.id, before, entry.progress, is_rechecked.then_some(entry.generation));
         original.share_fin(stored, segment.flags);
         Ok(Lookup::Tracked)

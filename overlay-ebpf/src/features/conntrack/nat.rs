@@ -2,9 +2,9 @@
 
 use network_types::ip::{Ipv4Hdr, Ipv6Hdr};
 use overlay_common::{
-    DropReason, Ip16,
+    DropReason, Ip16, MacAddr,
     checksum::{adjusted, difference},
-    copy,
+    fast_path::FrameV4,
     header::{Eth, protocol},
     map::{Connection, ConnectionKey},
     sctp, tcp,
@@ -13,6 +13,7 @@ use overlay_common::{
 
 use crate::{
     context::{ContextCell, Headers, Tracking},
+    features::fast_path,
     packet::{Changed, ETH, Skb},
     stage::{stage, stage_enum},
 };
@@ -52,6 +53,11 @@ stage!(
             return Ok(Remaining::IcmpError);
         }
         set_peer_mac(pkt, tracking)?;
+        if fast_path::is_enabled()
+            && pkt.at::<FrameV4>(0).is_ok_and(|frame| frame.protocol() == Some(protocol::TCP))
+        {
+            return translate_segment(pkt, to).map(|()| Remaining::Nothing);
+        }
         let addresses = set_addresses(pkt, headers, ETH, [&key.src, &key.dst], [&to.src, &to.dst])?;
         if headers.is_later_fragment() {
             return Ok(Remaining::Nothing);
@@ -92,11 +98,23 @@ stage!(
     }
 );
 
+/// Translates a fast-path segment over IPv4.
+#[inline(always)]
+fn translate_segment(pkt: &mut Skb, to: &Connection) -> Result<(), DropReason> {
+    const CHECKSUM: usize = ETH + Ipv4Hdr::LEN + tcp::CHECKSUM;
+    let frame = pkt.at_mut::<FrameV4>(0)?;
+    let (addresses, ports) = (frame.set_addresses(to.src, to.dst), frame.set_ports(to.src_port, to.dst_port));
+    if addresses != 0 {
+        pkt.adjust_checksum(CHECKSUM, addresses, Changed::Addresses, false)?;
+    }
+    if ports == 0 { Ok(()) } else { pkt.adjust_checksum(CHECKSUM, ports, Changed::Bytes, false) }
+}
+
 /// Gives an inbound frame the source MAC address that the endpoint knows its peer by.
 #[inline(always)]
 fn set_peer_mac(pkt: &mut Skb, tracking: &Tracking) -> Result<(), DropReason> {
     if tracking.key().direction == ConnectionKey::INBOUND {
-        copy(&mut pkt.at_mut::<Eth>(0)?.src, &tracking.connection().mac);
+        pkt.at_mut::<Eth>(0)?.src = MacAddr::from_word(tracking.connection().mac.word());
     }
     Ok(())
 }

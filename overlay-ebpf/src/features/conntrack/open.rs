@@ -9,9 +9,10 @@ use overlay_common::{
     mark, tcp,
 };
 
+use super::routed_back;
 use crate::{
     context::{Context, ContextCell, Tracking},
-    maps::{self, Added, Room},
+    maps::{self, Added},
     packet::Skb,
     stage::{stage, stage_enum},
 };
@@ -75,7 +76,12 @@ pub(super) fn open(pkt: &Skb, cx: &mut ContextCell, kind: Kind) -> Result<Opened
         Kind::ReturnPath => Connection::RETURN_PATH | Connection::EXTERNAL,
     };
     match prepare(pkt, cx, flags)? {
-        Prepared::Entry => allocate(cx),
+        Prepared::Entry => {
+            if matches!(kind, Kind::Service) {
+                routed_back::flag(pkt, cx);
+            }
+            allocate(cx)
+        }
         Prepared::Nothing => Ok(Opened::Untracked),
     }
 }
@@ -139,8 +145,9 @@ stage!(
     /// Finds a source port for the original entry in `Tracking`, and stores the connection.
     #[symbol(conntrack_allocate)]
     pub(super) fn allocate(cx: &mut ContextCell) -> Result<Opened, DropReason> {
+        let rival_port = routed_back::rival_port(cx);
         for attempt in 0..ATTEMPTS {
-            let tuple = release(cx, attempt)?;
+            let tuple = release(cx, attempt, rival_port)?;
             if let Some(opened) = claim(cx, attempt, tuple)? {
                 return Ok(opened);
             }
@@ -152,7 +159,7 @@ stage!(
 stage!(
     /// Chooses the source port of an attempt, and frees its reply key if the holder must yield.
     #[symbol(conntrack_release)]
-    fn release(cx: &mut ContextCell, attempt: u64) -> Result<Tuple, DropReason> {
+    fn release(cx: &mut ContextCell, attempt: u64, rival_port: u32) -> Result<Tuple, DropReason> {
         let tracking = &mut cx.get()?.tracking;
         let (this, twin) = tracking.packet.both();
         if attempt != 0 {
@@ -160,12 +167,12 @@ stage!(
             let hash = this.key.hash() ^ this.key.via.word() ^ attempt << 48;
             let port = FIRST_PORT + entropy::pick_index(0x1_0000 - FIRST_PORT, hash);
             this.entry.src_port = (port as u16).to_be_bytes();
+            // The backend's port may have this tuple.
+            this.entry.flags &= !Connection::ROUTED_BACK;
         }
         this.entry.set_id(&this.key);
         twin.key.set_twin(&this.key, &this.entry);
-        let held = tracking.holder.both().0;
-        copy(&mut held.key, &twin.key);
-        if held.load(tracking.has_external).is_none() {
+        if !tracking.load_holder(rival_port) {
             return Ok(Tuple::Free);
         }
         if !tracking.holder_yields(maps::conntrack_config()?, attempt) {
@@ -186,7 +193,10 @@ stage!(
         let is_direct = !this.entry.has(Connection::SERVICE | Connection::RETURN_PATH);
         if is_direct && attempt == 0 && (tuple == Tuple::Free || segment.flags & tcp::RST != 0) {
             // It answers a reply that the next set of programs could not translate yet.
-            if tuple == Tuple::Taken && tracking.holder.this().is_assured {
+            if tuple == Tuple::Taken
+                && tracking.holder.this().is_assured
+                && tracking.holder.ordered().0.entry.progress.state == Progress::ESTABLISHED
+            {
                 return Err(DropReason::UnknownReset);
             }
             if tcp::is_syn(segment.flags) {
@@ -200,45 +210,18 @@ stage!(
         if tuple == Tuple::Taken {
             return Ok(None);
         }
-        if segment.protocol == protocol::TCP {
-            maps::check_room(this.key.ifindex, this.entry.flags, Room::Whole)?;
-        }
         this.entry.sequence.adopt(&tracking.headers.numbers);
         twin.entry.set_reply(&this.key, &this.entry, &tracking.headers.peer_mac);
         maps::track_port(twin.key.ifindex, &this.entry);
-        // The original comes first: another CPU would take a reply entry without one for a leftover.
-        if !this.store() {
-            return Err(DropReason::KernelRefused);
-        }
-        // Another CPU may be opening the same flow, such as a resolver's second query.
-        if twin.add() != Added::Yes && !(twin.load(true).is_some() && twin.entry.id == this.entry.id) {
+        if tracking.packet.insert()? == Added::Exists {
             return Ok(None);
         }
-        if this.entry.has(Connection::SERVICE) && selection.key.vip.vip != Ip16::ZERO {
-            maps::count_flow(selection.key.vip.vni, selection.key.vip.vip, this.entry.dst);
+        let entry = tracking.connection();
+        if entry.has(Connection::SERVICE) && selection.key.vip.vip != Ip16::ZERO {
+            maps::count_flow(selection.key.vip.vni, selection.key.vip.vip, entry.dst);
         }
         tracking.record_fragment(true);
-        if segment.protocol == protocol::UDP {
-            assure_subscription(cx)?;
-        }
         Ok(Some(Opened::Tracked))
-    }
-);
-
-stage!(
-    /// Keeps a new UDP flow from being evicted before its first reply.
-    #[symbol(conntrack_assure_subscription)]
-    fn assure_subscription(cx: &mut ContextCell) -> Result<(), DropReason> {
-        let packet = &mut cx.get()?.tracking.packet;
-        let (this, twin) = packet.both();
-        // A socket that sends to itself has one entry for both directions.
-        if this.entry.may_subscribe(&this.key)
-            && twin.entry.has(Connection::REPLY)
-            && maps::check_room(this.key.ifindex, this.entry.flags, Room::Quarter).is_ok()
-        {
-            let _works_from_lru = packet.promote();
-        }
-        Ok(())
     }
 );
 
@@ -272,9 +255,9 @@ impl Tracking {
         let has_moved = attempt == 0
             && new.has(Connection::RETURN_PATH)
             && new.has(Connection::PICKED_UP)
-            && held.has(Connection::RETURN_PATH);
+            && held.has(Connection::RETURN_PATH | Connection::ROUTED_BACK);
         has_moved
-            || attempt >= FIRST_EVICTING && held.progress.state == Progress::NEW
+            || attempt >= FIRST_EVICTING && held.progress.state < Progress::ESTABLISHED
             || held.progress.state == Progress::RESET && !new.has(Connection::PICKED_UP)
             || held.progress.is_closed() && held.progress.idle(self.now) > LINGER
             || held.is_expired(protocol, &config.timeouts, self.now)

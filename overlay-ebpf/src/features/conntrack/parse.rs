@@ -57,7 +57,11 @@ stage!(
         (*now, *has_external) = (maps::seconds(), maps::port_tracking(ifindex).has_external != 0);
         let key = &mut packet.both().0.key;
         (key.ifindex, key.direction, key.via) = (ifindex, direction, MacAddr::from_word(helpers::zero()));
-        Ok(if read(pkt, key, headers)? { Parsed::Flow } else { Parsed::NoFlow })
+        Ok(if read_plain(pkt, key, headers).is_some() || read(pkt, key, headers)? {
+            Parsed::Flow
+        } else {
+            Parsed::NoFlow
+        })
     }
 );
 
@@ -91,7 +95,7 @@ pub(crate) fn read_fast(
 
 /// The TCP flags of a frame `F`, which ends with its ports; 0 for UDP, and `None` for a truncated segment.
 #[inline(always)]
-fn tcp_flags<F: Header>(pkt: &Skb, protocol: u8) -> Option<u8> {
+pub(crate) fn tcp_flags<F: Header>(pkt: &Skb, protocol: u8) -> Option<u8> {
     if protocol != protocol::TCP {
         return Some(0);
     }
@@ -127,6 +131,37 @@ stage!(
         Ok(Client::External)
     }
 );
+
+/// Like `read`, for a fast-path packet. Its offsets are constants.
+#[inline(always)]
+fn read_plain(pkt: &Skb, key: &mut ConnectionKey, headers: &mut Headers) -> Option<()> {
+    let frame = pkt.at::<FrameV4>(0).ok().filter(|_| fast_path::is_enabled())?;
+    let peer = if key.direction == ConnectionKey::OUTBOUND { frame.macs.dst() } else { frame.macs.source() };
+    headers.peer_mac = MacAddr::from_word(peer);
+    if let Some(protocol) = frame.protocol() {
+        (key.src, key.dst, key.protocol) = (Ip16::v4(frame.from), Ip16::v4(frame.to), protocol);
+        return read_transport::<FrameV4>(pkt, key, headers);
+    }
+    let frame = pkt.at::<FrameV6>(0).ok()?;
+    (key.src, key.dst, key.protocol) = (Ip16::v6(frame.from), Ip16::v6(frame.to), frame.protocol()?);
+    read_transport::<FrameV6>(pkt, key, headers)
+}
+
+/// Reads the TCP or UDP header of a frame `F`, which ends with its ports.
+#[inline(always)]
+fn read_transport<F: Header>(pkt: &Skb, key: &mut ConnectionKey, headers: &mut Headers) -> Option<()> {
+    let transport = F::LEN - Ports::LEN;
+    let ports = pkt.at::<Ports>(transport).ok()?;
+    (key.src_port, key.dst_port) = (ports.src, ports.dst);
+    (headers.transport, headers.outermost) = (transport as u16, transport as u16);
+    headers.set_plain(F::LEN == FrameV6::LEN, tcp_flags::<F>(pkt, key.protocol)?);
+    if key.protocol == protocol::TCP {
+        let numbers = u64::from_be_bytes(*pkt.at(F::LEN).ok()?);
+        let control = *pkt.at(transport + tcp::FLAGS - 1).ok()?;
+        headers.numbers = Numbers::new(numbers, control, unpadded_len(pkt).wrapping_sub(transport) as u32);
+    }
+    Some(())
+}
 
 /// Reads a packet's tuple, and returns whether it has one.
 #[inline(always)]

@@ -9,6 +9,7 @@ use overlay_common::{
 use super::route::{check_hop, destination, forward};
 use crate::{
     context::{Context, ContextCell, Hop},
+    features::conntrack,
     maps::{self, Network},
     packet::{Skb, inner::Flow},
     stage::{stage, stage_enum},
@@ -30,12 +31,15 @@ stage_enum!(
 pub(crate) fn route_fast(
     pkt: &mut Skb,
     cx: &mut ContextCell,
-    vni: u32,
+    (vni, gateway): (u32, Fdb),
     flow: &Flow,
     local: bool,
 ) -> Option<(u32, Fdb)> {
+    if mark::needs_return_path(pkt.mark()) {
+        return None;
+    }
     cx.get().ok()?.flow = *flow;
-    if try_route(pkt, cx, vni, local) != Ok(Routed::Rewritten) {
+    if try_route(pkt, cx, vni, gateway, local) != Ok(Routed::Rewritten) {
         return None;
     }
     cx.get().ok().map(|context| (context.hop.vni, context.hop.fdb))
@@ -43,9 +47,15 @@ pub(crate) fn route_fast(
 
 stage!(
     #[symbol(gateway_fast)]
-    fn try_route(pkt: &mut Skb, cx: &mut ContextCell, vni: u32, local: bool) -> Result<Routed, DropReason> {
+    fn try_route(
+        pkt: &mut Skb,
+        cx: &mut ContextCell,
+        vni: u32,
+        gateway: Fdb,
+        local: bool,
+    ) -> Result<Routed, DropReason> {
         let Context { flow, hop, .. } = cx.get()?;
-        if decide(pkt, flow, vni, hop).is_none() || hop.fdb.delivery() == Fdb::PEER && !local {
+        if decide(pkt, flow, (vni, gateway), hop).is_none() || hop.fdb.delivery() == Fdb::PEER && !local {
             return Ok(Routed::Declined);
         }
         forward(pkt, hop, flow.family).map(|()| Routed::Rewritten)
@@ -53,7 +63,7 @@ stage!(
 );
 
 #[inline(always)]
-fn decide(pkt: &Skb, flow: &Flow, vni: u32, hop: &mut Hop) -> Option<()> {
+fn decide(pkt: &Skb, flow: &Flow, (vni, gateway): (u32, Fdb), hop: &mut Hop) -> Option<()> {
     let (to, ttl) = destination(pkt).ok()?;
     let route = maps::route(vni, to).filter(|_| ttl > 1)?;
     let network = Network::of_route(route);
@@ -69,9 +79,14 @@ fn decide(pkt: &Skb, flow: &Flow, vni: u32, hop: &mut Hop) -> Option<()> {
     } else {
         maps::endpoint(network, to)?
     };
-    // A packet for a host with published ports may be for an external client or a VIP.
-    let unusual = if hop.fdb.delivery() == Fdb::PEER { Fdb::PUBLISHED } else { Fdb::ENCRYPTED };
-    if hop.fdb.flags() & unusual != 0 || mark::needs_return_path(pkt.mark()) {
+    let is_unusual = if hop.fdb.delivery() == Fdb::PEER {
+        // A packet for a host with published ports may be for an external client or a VIP.
+        hop.fdb.flags() & Fdb::PUBLISHED != 0 && conntrack::may_be_tracked(pkt, flow, gateway)
+    } else {
+        hop.fdb.flags() & Fdb::ENCRYPTED != 0
+    };
+    // With VIPs, the caller has checked `may_clash`.
+    if is_unusual || gateway.flags() & Fdb::SERVICES == 0 && conntrack::may_clash_with_external(pkt, flow) {
         return None;
     }
     (hop.vni, hop.src) = (route.vni, if route.pod_mask == 0 { route.gateway.word() } else { 0 });

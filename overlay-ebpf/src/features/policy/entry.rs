@@ -9,9 +9,10 @@ use overlay_common::{
     tcp,
 };
 
+use super::progress::advanced;
 use crate::{
     context::{Query, Tracking},
-    maps::{self, Added, Network, Room, Slot, Stored},
+    maps::{self, Added, Network, Placement, Room, Slot, Stored},
     stage::stage_enum,
 };
 
@@ -142,17 +143,20 @@ impl Tracking {
         }
         let (segment, this) = (Segment { is_reply, ..self.segment() }, self.packet.both().0);
         let (before, is_outdated) = (this.entry.progress, this.entry.generation != self.generation);
-        this.entry.progress.advance(segment, this.entry.needs_only_reply(&this.key), self.now);
+        this.entry.progress = advanced(before, segment, this.entry.needs_only_reply(&this.key), self.now);
         this.entry.generation = self.generation;
-        let is_established = this.entry.progress.state == Progress::ESTABLISHED;
-        // Another CPU may be promoting the connection that a RST ends.
-        if this.entry.progress.is_closed() && (this.is_assured || segment.flags & tcp::RST != 0) {
+        let placement = this.place(before, segment.flags);
+        let fits = placement == Placement::Established && has_room(this)?;
+        if placement == Placement::Ended || placement == Placement::Established && this.is_assured && !fits {
             this.demote();
-        } else if this.is_assured || !is_established || !has_room(this)? || this.assure() != Added::Yes {
+        } else if this.is_assured || !fits || this.assure() != Added::Yes {
             stored.update(this.entry.id, before, this.entry.progress, is_outdated.then_some(self.generation));
             this.share_fin(stored, segment.flags);
-        } else if this.merge_from_lru() {
-            this.delete_assured();
+        } else {
+            this.leave_lru();
+            if this.merge_from_lru() {
+                this.delete_assured();
+            }
         }
         Ok(())
     }
@@ -175,17 +179,19 @@ impl Tracking {
         }
         this.entry.set_identity(&this.key, &this.key.via, flags, self.now);
         this.entry.set_id(&this.key);
-        this.entry.progress.advance(segment, flags & Connection::PICKED_UP != 0, self.now);
+        this.entry.progress =
+            advanced(this.entry.progress, segment, flags & Connection::PICKED_UP != 0, self.now);
         this.entry.generation = self.generation;
         if this.entry.has(Connection::EXTERNAL) {
             maps::track_port(this.key.ifindex, &this.entry);
         }
-        if this.entry.may_subscribe(&this.key)
-            && port.flags & Port::AUDIT == 0
-            && maps::check_room(this.key.ifindex, flags, Room::Quarter).is_ok()
+        if port.flags & Port::AUDIT == 0
+            && this.admit(|| this.key.protocol != protocol::TCP || has_room(this) == Ok(true))
+            && this.assure() != Added::NoMemory
         {
-            let _works_from_lru = this.assure();
+            return Ok(());
         }
+        this.enter_lru();
         if this.store() { Ok(()) } else { Err(DropReason::KernelRefused) }
     }
 }

@@ -7,7 +7,7 @@ use overlay_common::{
     translation::HostKey,
 };
 
-use super::{has_host_port, own_vtep};
+use super::own_vtep;
 use crate::{
     maps,
     packet::{ETH, Skb},
@@ -53,5 +53,5 @@ fn host_key(pkt: &Skb) -> Option<HostKey> {
         _ => return None,
     };
     let (config, ports) = (maps::config().ok()?, u32::from_be_bytes(pkt.copy(tcp)?));
-    (has_host_port(config, ports) && src == *own_vtep(config, &dst)).then_some(HostKey::new(dst, ports))
+    (config.has_port(ports) && src == *own_vtep(config, &dst)).then_some(HostKey::new(dst, ports))
 }

@@ -3,7 +3,7 @@
 use core::mem;
 
 use overlay_common::{
-    DropReason, copy,
+    DropReason,
     fast_path::Tunnel,
     map::{Fdb, Member, Port},
     tcp,
@@ -74,7 +74,7 @@ stage!(
     fn invite(cx: &mut ContextCell) -> Result<(), DropReason> {
         let bulk = &mut cx.get()?.bulk;
         bulk.flow.open(0, bulk.now);
-        maps::add_bulk_flow(&bulk.key, &bulk.flow);
+        maps::add_bulk_flow(&bulk.key, &bulk.flow, bulk.now);
         let Some(flow) = maps::bulk_flow(&bulk.key) else {
             return Ok(());
         };
@@ -88,7 +88,7 @@ stage!(
         }
         bulk.translation.invite(&bulk.key, &bulk.frame, bulk.segment.seq, bulk.now);
         if maps::add_translation(&offered, &bulk.translation) {
-            copy(&mut flow.host, &offered);
+            flow.connect(&offered);
             maps::track_bulk(bulk.key.ifindex);
         }
         Ok(())

@@ -10,7 +10,7 @@ use overlay_common::{
 
 use super::{
     close::{Closed, close},
-    has_host_port, message, own_vtep,
+    message, own_vtep,
     parse::{Parsed, parse},
     rewrite::rewrite,
 };
@@ -53,13 +53,6 @@ stage!(
     #[symbol(translation_receive)]
     pub(crate) fn check(pkt: &mut Skb, cx: &mut ContextCell) -> Result<Arrival, DropReason> {
         let is_poll = pkt.mark() == mark::TIMEOUT;
-        // Most of the host's own packets end here.
-        if let Ok(frame) = pkt.at::<FrameV4>(0)
-            && frame.protocol().is_some()
-            && !has_host_port(maps::config()?, u32::from_be_bytes(frame.ports))
-        {
-            return Ok(Arrival::NotTranslated);
-        }
         if !(is_poll || pkt.is_for_host()) || pkt.has_vlan_tag() || parse(pkt, cx) == Parsed::Other {
             return Ok(Arrival::NotTranslated);
         }
@@ -80,7 +73,7 @@ stage!(
     #[symbol(translation_follow)]
     fn decide(cx: &mut ContextCell, is_poll: bool) -> Result<Step, DropReason> {
         let (Context { bulk, hop, .. }, config) = (cx.get()?, maps::config()?);
-        if !has_host_port(config, bulk.key.ports) || bulk.key.dst != *own_vtep(config, &bulk.key.src) {
+        if !config.has_port(bulk.key.ports) || bulk.key.dst != *own_vtep(config, &bulk.key.src) {
             return Ok(Step::Pass);
         }
         bulk.host = HostKey::new(bulk.key.src, bulk.key.ports.rotate_left(16));

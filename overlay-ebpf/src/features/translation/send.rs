@@ -14,6 +14,7 @@ use super::{
     close::{Closed, close},
     connection_of, message,
     parse::{Parsed, parse},
+    quiet::is_quiet,
     rewrite::{address_to_peer, rewrite, transmit},
 };
 use crate::{
@@ -55,7 +56,7 @@ pub(crate) fn try_send(
 ) -> Result<Attempt, DropReason> {
     let may_be_bulk = port.flags & Port::TRANSLATED != 0
         && protocol == protocol::TCP
-        && (pkt.gso_size() != 0 || maps::port_tracking(ifindex).has_bulk != 0);
+        && (pkt.gso_size() != 0 || maps::port_tracking(ifindex).has_bulk != 0 && !is_quiet(pkt, ifindex));
     if may_be_bulk { send(pkt, cx, ifindex, vni, fdb.to()) } else { Ok(Attempt::Declined) }
 }
 
@@ -103,25 +104,37 @@ stage!(
             let is_accepted = || maps::net(vni).is_some_and(|net| net.flags & Net::TRANSLATED != 0);
             if is_bulk && !is_last && vtep.may_translate() && is_accepted() {
                 bulk.flow.open(bulk.segment.seq, bulk.now);
-                maps::add_bulk_flow(&bulk.key, &bulk.flow);
+                maps::add_bulk_flow(&bulk.key, &bulk.flow, bulk.now);
                 maps::track_bulk(bulk.key.ifindex);
             }
             return Ok(Step::Tunnel);
         };
         let translation = connection_of(bulk, flow).filter(|translation| translation.is_open());
-        if is_last {
-            // The message needs the flow, and deletes it. A handshake goes on, so that its result is known.
+        let was_quiet = flow.is_quiet();
+        flow.observe(&bulk.segment, is_bulk, bulk.now);
+        if was_quiet != flow.is_quiet() {
+            maps::cache_quiet(&bulk.key, !was_quiet);
+        }
+        if is_last || flow.is_quiet() {
+            if let Some(was_long) = flow.was_long(&bulk.segment).filter(|_| is_last) {
+                maps::record_length(bulk.key.ifindex, was_long);
+            }
+            // The message needs the flow, and deletes it if it has ended. A handshake goes on, so that its result is known.
             if translation.is_some_and(|translation| translation.is_established()) {
                 bulk.ending = Ending::Finished;
                 return Ok(Step::Close);
             }
-            maps::delete_bulk_flow(&bulk.key);
+            if is_last {
+                maps::delete_bulk_flow(&bulk.key);
+            }
             return Ok(Step::Tunnel);
         }
         flow.refresh(&bulk.segment, bulk.now);
         let Some(translation) = translation else {
             let is_ready = flow.send(&bulk.segment, bulk.now)
-                || flow.is_ready(EARLY_THRESHOLD_BYTES, bulk.now)
+                || is_bulk
+                    && (flow.is_reused() || maps::has_long_flows(bulk.key.ifindex))
+                    && flow.is_ready(EARLY_THRESHOLD_BYTES, bulk.now)
                     && maps::bulk_path(&vtep.addr).is_some_and(|path| path.starts_early());
             return Ok(if is_ready && is_bulk && vtep.may_translate() { Step::Offer } else { Step::Tunnel });
         };
@@ -206,11 +219,12 @@ stage!(
             bulk.host.ports = source << 16 | destination;
             // With equal ports, the key would not tell which node has chosen them.
             if source != destination && maps::add_translation(&bulk.host, &bulk.translation) {
-                copy(&mut flow.host, &bulk.host);
+                flow.connect(&bulk.host);
                 return Ok(Some(()));
             }
         }
         flow.resume(bulk.segment.end(), bulk.now);
+        flow.backoff.fail(bulk.now);
         if let Some(path) = maps::ensure_bulk_path(peer) {
             path.end(Ending::TableFull, bulk.now);
         }

@@ -80,9 +80,7 @@ fn check_source(port: &Port, ip: &Ip, dhcp: &Dhcp, mark: u32) -> Result<(), Drop
     let unspecified = ip.src == Ip16::ZERO && ip.dst.is_v6_multicast() || dhcp::is_unconfigured_client(ip);
     // An IPv4-mapped source in an IPv6 header would be mistaken for that IPv4 address.
     let mapped = ip.family == Family::V6 && ip.src.is_v4();
-    // Only our firewall rules set this mark, so without them no external traffic gets in.
-    let is_admitted = || port.flags & (Port::INGRESS | Port::EGRESS) != 0 && mark::is_admitted(mark);
-    if mapped || !(unspecified || is_admitted() || port.has_ip(ip.src)) {
+    if mapped || !(unspecified || is_admitted(port, mark) || port.has_ip(ip.src)) {
         return Err(DropReason::SpoofedIp);
     }
     if ip.protocol == protocol::UDP
@@ -92,4 +90,11 @@ fn check_source(port: &Port, ip: &Ip, dhcp: &Dhcp, mark: u32) -> Result<(), Drop
         return Err(DropReason::RogueDhcp);
     }
     Ok(())
+}
+
+/// Whether the host forwards a packet from outside. Only our firewall rules set such a mark, so without them no external traffic
+/// gets in.
+#[inline(always)]
+pub(super) const fn is_admitted(port: &Port, mark: u32) -> bool {
+    port.flags & (Port::INGRESS | Port::EGRESS) != 0 && mark::is_admitted(mark)
 }

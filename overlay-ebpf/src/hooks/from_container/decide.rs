@@ -11,7 +11,7 @@ use overlay_common::{
 use crate::{
     context::{Context, ContextCell, Hop, Source},
     features::{
-        conntrack::{self, Outbound},
+        conntrack::{self, Outbound, routed_back},
         dns,
         gateway::{self, Unforwarded},
         service, too_big, transport,
@@ -125,10 +125,12 @@ stage!(
         }
         if is_tracked {
             conntrack::translate(pkt, cx)?;
-            let Context { hop, tracking, .. } = cx.get()?;
+            let Context { source, hop, tracking, .. } = cx.get()?;
             if hop.fdb.flags() & Fdb::HOST != 0 {
                 mark_balanced(pkt, cx)?;
-            } else if tracking.connection().has(Connection::LOCAL) && hop.fdb.delivery() == Fdb::PEER {
+            } else if tracking.connection().has(Connection::LOCAL) && hop.fdb.delivery() == Fdb::PEER
+                || routed_back::applies(tracking.connection(), source, hop.fdb)
+            {
                 hop.skip_tracking();
             }
         }

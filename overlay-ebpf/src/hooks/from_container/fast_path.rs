@@ -7,6 +7,7 @@ use overlay_common::{
     map::{Fdb, Port},
 };
 
+use super::check::is_admitted;
 use crate::{
     context::ContextCell,
     features::{conntrack, fast_path::is_enabled, gateway, transport},
@@ -28,17 +29,25 @@ pub(super) fn check(pkt: &Skb, port: &Port) -> Option<(u64, Flow)> {
     let mac = frame.macs.dst();
     if let Some(protocol) = frame.protocol() {
         let addrs = [Ip16::v4(frame.from), Ip16::v4(frame.to)];
-        let is_own = port.is_first(0, addrs[0]) && !may_be_dhcp(protocol, frame.ports, &DHCP_V4);
-        return is_own.then(|| (mac, flow::<FrameV4>(Family::V4, addrs, frame.tos(), protocol, frame.ports)));
+        let is_allowed = (port.is_first(0, addrs[0]) || is_forwarded(pkt, port, addrs[0]))
+            && !may_be_dhcp(protocol, frame.ports, &DHCP_V4);
+        return is_allowed
+            .then(|| (mac, flow::<FrameV4>(Family::V4, addrs, frame.tos(), protocol, frame.ports)));
     }
     let frame = pkt.at::<FrameV6>(0).ok()?;
     let protocol = frame.protocol()?;
     let addrs = [Ip16::v6(frame.from), Ip16::v6(frame.to)];
     // The IPv6 address follows the port's IPv4 address, if it has one. An IPv4-mapped source would match that one.
-    let is_own = !addrs[0].is_v4()
-        && (port.is_first(1, addrs[0]) || port.is_first(0, addrs[0]))
+    let is_allowed = !addrs[0].is_v4()
+        && (port.is_first(1, addrs[0]) || port.is_first(0, addrs[0]) || is_forwarded(pkt, port, addrs[0]))
         && !may_be_dhcp(protocol, frame.ports, &DHCP_V6);
-    is_own.then(|| (mac, flow::<FrameV6>(Family::V6, addrs, frame.tos(), protocol, frame.ports)))
+    is_allowed.then(|| (mac, flow::<FrameV6>(Family::V6, addrs, frame.tos(), protocol, frame.ports)))
+}
+
+/// Whether the host may forward a packet with this source from outside. `owner` checks only the port's prefixes.
+#[inline(always)]
+fn is_forwarded(pkt: &Skb, port: &Port, source: Ip16) -> bool {
+    is_admitted(port, pkt.mark()) && port.is_foreign(source)
 }
 
 /// Decides about a packet that has passed `check`. Returns the VNI and FDB entry to forward it to, for which it has then
@@ -54,11 +63,13 @@ pub(super) fn decide(
 ) -> Option<(u32, Fdb)> {
     let fdb = maps::fdb_of_word(Network::of(port), mac).ok()?;
     if !fdb.is_fast_path_remote() {
-        if fdb.flags() & Fdb::SERVICES != 0 && conntrack::may_clash(pkt, flow) {
+        if fdb.delivery() == Fdb::SERVICE
+            || fdb.flags() & Fdb::SERVICES != 0 && conntrack::may_clash(pkt, flow)
+        {
             return None;
         }
         match fdb.delivery() {
-            Fdb::GATEWAY => return gateway::route_fast(pkt, cx, port.vni(), flow, local),
+            Fdb::GATEWAY => return gateway::route_fast(pkt, cx, (port.vni(), fdb), flow, local),
             Fdb::PEER if local && fdb.to() != pkt.ifindex() => return Some((port.vni(), fdb)),
             Fdb::UNDERLAY if fdb.flags() & Fdb::ENCRYPTED == 0 => {}
             _ => return None,

@@ -4,7 +4,10 @@
 
 use overlay_common::{conntrack::Progress, tcp};
 
-use super::{CONNECTIONS, Slot, Stored, add, lru};
+use super::{
+    room::add,
+    table::{CONNECTIONS, Slot, Stored, lru},
+};
 
 #[expect(clippy::needless_borrows_for_generic_args, reason = "a key passed by value is copied to the stack")]
 impl Slot {

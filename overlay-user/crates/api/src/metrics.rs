@@ -37,6 +37,11 @@ pub(super) async fn collect(control: &impl Control) -> ApiResult<String> {
     page.status(&status);
     if let Some(connections) = &status.connections {
         page.connections(connections);
+        page.single(
+            "connections_evicted_total",
+            "Live flows evicted from the table.",
+            control.evicted_flows().await,
+        );
     }
     page.drops(&drops, &networks.iter().map(|network| network.name.as_str()).collect());
     let count = |state| nodes.iter().filter(|node| node.state == state).count() as u64;

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use aya::maps::MapInfo;
+use overlay_common::translation::MAX_TRANSLATIONS;
 use overlay_model::datapath::DatapathError;
 
 use super::{
@@ -23,7 +24,21 @@ pub(super) struct Capacities(Entries);
 impl Capacities {
     /// The capacities of a new set.
     pub(super) fn initial() -> Self {
-        Self(growing().map(|(name, initial, _)| (name, initial)).collect()).with_counters()
+        Self(growing().map(|(name, initial, _)| (name, initial)).collect())
+            .with_counters()
+            .with_flows(MAX_TRANSLATIONS)
+    }
+
+    /// The capacity of the maps of translation.
+    pub(super) fn flows(&self) -> u32 {
+        self.0["TRANSLATIONS"]
+    }
+
+    /// Gives the maps of translation a capacity.
+    pub(super) fn with_flows(mut self, capacity: u32) -> Self {
+        let maps = LAYOUTS.iter().filter(|layout| layout.4 == Capacity::ByFlows);
+        self.0.extend(maps.map(|layout| (layout.0, capacity)));
+        self
     }
 
     /// The capacities of the maps pinned in a directory.

@@ -1,8 +1,11 @@
 //! The maps of the connection table. The programs write them; the agent configures, reads and sweeps them.
 
 mod abi_12;
+mod evictions;
 mod migrate;
 mod peers;
+mod pending;
+mod return_paths;
 mod shares;
 mod sweep;
 
@@ -14,11 +17,13 @@ use std::{
     time::Duration,
 };
 
-use aya::maps::{Array, HashMap, Map, MapData, MapInfo};
+use aya::maps::{Array, HashMap, Map, MapData, MapInfo, PerCpuArray};
 use overlay_common::{
     MacAddr,
     conntrack::{Progress, Seconds, Timeouts},
-    map::{self, Affinity, ConnectionKey, ConntrackConfig, ConntrackUsage, Pickup, PortTracking},
+    map::{
+        self, Affinity, ConnectionKey, ConntrackConfig, ConntrackCounts, ConntrackUsage, Pickup, PortTracking,
+    },
 };
 use overlay_host::netlink::links::peer_netns;
 use overlay_model::{
@@ -91,7 +96,9 @@ struct TableMaps {
     fragments: Entries,
     config: Array<MapData, ConntrackConfig>,
     usage: Array<MapData, ConntrackUsage>,
+    counts: PerCpuArray<MapData, ConntrackCounts>,
     ports: Array<MapData, PortTracking>,
+    evictions: evictions::Evictions,
 }
 
 /// One of the maps with connections.
@@ -124,8 +131,16 @@ impl TableMaps {
         self.config.get(&0, 0).map_err(on_map("CT_CONFIG"))
     }
 
+    /// The counts, including what the CPUs have withheld.
     fn usage(&self) -> Result<ConntrackUsage, DatapathError> {
-        self.usage.get(&0, 0).map_err(on_map("CT_USAGE"))
+        let mut usage = self.usage.get(&0, 0).map_err(on_map("CT_USAGE"))?;
+        for cpu in self.counts.get(&0, 0).map_err(on_map("CT_COUNTS"))?.iter() {
+            for class in 0..2 {
+                usage.added[class] += cpu.added[class];
+                usage.removed[class] += cpu.removed[class];
+            }
+        }
+        Ok(usage)
     }
 
     fn update_config(&mut self, change: impl FnOnce(&mut ConntrackConfig)) -> Result<(), DatapathError> {
@@ -168,7 +183,9 @@ impl ConnectionTable {
             fragments: open(dir, "FRAGMENTS", Map::LruHashMap)?,
             config: open(dir, "CT_CONFIG", Map::Array)?,
             usage: open(dir, "CT_USAGE", Map::Array)?,
+            counts: open(dir, "CT_COUNTS", Map::PerCpuArray)?,
             ports: open(dir, "CT_PORTS", Map::Array)?,
+            evictions: evictions::Evictions::default(),
         }))))
     }
 
@@ -216,7 +233,7 @@ impl ConnectionTable {
         self.maps().ports.set(slot, PortTracking::NONE, 0).map_err(on_map("CT_PORTS"))
     }
 
-    /// The fill of the table. This takes two system calls, whatever its size.
+    /// The fill of the table. This takes three system calls, whatever its size.
     pub fn usage(&self) -> Result<ConnectionUsage, DatapathError> {
         let maps = self.maps();
         let (config, usage) = (maps.config()?, maps.usage()?);
@@ -265,7 +282,7 @@ impl ConnectionTable {
                 for (key, entry) in batch {
                     if entry.has(map::Connection::REPLY | map::Connection::RESERVATION | map::Connection::ALIAS)
                         || entry.is_expired(key.protocol, &timeouts, now)
-                        // An assured connection leaves a copy in the LRU map.
+                        // An assured connection may have left a copy in the LRU map.
                         || store != Store::Assured && self.maps().assured.get(&key, 0).is_ok()
                     {
                         continue;

@@ -23,7 +23,7 @@ use super::{
     failpoint::{failpoint, fails},
     grace,
     hooks::{self, AttachMode},
-    layouts::{Capacity, LAYOUTS},
+    layouts::{Capacity, LAYOUTS, pinned},
     load,
     loader::{Loaded, Purpose, RETRY_DELAY},
     maps::Maps,
@@ -35,7 +35,7 @@ use super::{
 
 /// The set that is being built.
 pub(super) struct Replacement {
-    capacities: Capacities,
+    pub(super) capacities: Capacities,
     pub(super) variant: Variant,
     started: Instant,
     /// Keeps `overlay upgrade` from swapping programs meanwhile.
@@ -123,7 +123,7 @@ impl Bpf {
         self.load(purpose(new), move || {
             let (from, to) = (pins.maps(stage.maps()), pins.maps(Set::Larger));
             pins.create(Set::Larger)?;
-            for layout in LAYOUTS.iter().filter(|layout| capacities.of(layout.0) == before.of(layout.0)) {
+            for layout in pinned().filter(|layout| capacities.of(layout.0) == before.of(layout.0)) {
                 let map = MapData::from_pin(from.join(layout.0)).map_err(on_map(layout.0))?;
                 map.pin(to.join(layout.0)).map_err(|error| refused_by_kernel(&error))?;
             }
@@ -173,12 +173,19 @@ impl Bpf {
         if self.stage.maps() == Set::Current {
             meta::finish(&to, &progs, self.options.trace_sample)?;
         }
+        let moves_flows = capacities.flows() > self.maps.capacities.flows();
+        if moves_flows {
+            maps.translations.copy(&self.maps.translations)?;
+        }
         failpoint("growth-filled");
         self.swap_links(&progs)?;
         failpoint("growth-swapped");
         // No old program may see a later change of a shared map, or count in an old map after its last copy.
         grace::wait_for_programs().map_err(failed("wait for running programs"))?;
         counters.copy(&from, &mut maps)?;
+        if moves_flows {
+            maps.translations.adopt(&self.maps.translations)?;
+        }
         self.pins.exchange_larger(self.stage.maps(), self.stage.progs())?;
         failpoint("growth-renamed");
         let old = mem::replace(&mut self.maps, maps);

@@ -18,7 +18,7 @@ use overlay_common::{
     vxlan,
 };
 
-use self::Capacity::{BySettings, Fixed};
+use self::Capacity::{ByFlows, BySettings, Fixed};
 use super::abi::NeighValue;
 
 /// A pinned map: name, type, key size and value size in bytes, and capacity.
@@ -34,6 +34,8 @@ pub(super) enum Capacity {
     /// It grows when a step of the agent fails with `DatapathError::Full`. For hash maps and arrays that only the agent
     /// writes.
     Grows { initial: u32, limit: u32 },
+    /// It grows with the bulk flows, which the programs add. `TranslationMaps::copy` must copy them.
+    ByFlows,
     /// It has room for `each` counters per entry of the map `of`. `CounterCopy` must copy them.
     Counters { of: &'static str, each: u32, limit: u32 },
 }
@@ -52,7 +54,7 @@ const fn connections(name: &'static str, kind: MapType, capacity: Capacity) -> L
     Layout(name, kind, size_of::<ConnectionKey>(), size_of::<Connection>(), capacity)
 }
 
-/// Every pinned map except `META`, sorted by name.
+/// The maps of the ABI, except `META`, sorted by name.
 pub(super) const LAYOUTS: &[Layout] = &[
     Layout("AFFINITY", MapType::LruHash, size_of::<ConnectionKey>(), size_of::<Affinity>(), BySettings),
     Layout(
@@ -63,7 +65,7 @@ pub(super) const LAYOUTS: &[Layout] = &[
         grows(4096, MAX_BACKENDS),
     ),
     Layout("BACKEND_FLOWS", MapType::PerCpuHash, size_of::<BackendCounterKey>(), 8, FLOW_COUNTERS),
-    Layout("BULK_FLOWS", MapType::Hash, size_of::<FlowKey>(), size_of::<BulkFlow>(), Fixed(MAX_TRANSLATIONS)),
+    Layout("BULK_FLOWS", MapType::Hash, size_of::<FlowKey>(), size_of::<BulkFlow>(), ByFlows),
     Layout("BULK_PATHS", MapType::Hash, size_of::<Ip16>(), size_of::<translation::Path>(), Fixed(MAX_VTEPS)),
     Layout("BULK_PORTS", MapType::Array, 4, size_of::<SourcePorts>(), Fixed(1)),
     Layout("CONFIG", MapType::Array, 4, size_of::<map::NodeConfig>(), Fixed(1)),
@@ -133,16 +135,21 @@ pub(super) const LAYOUTS: &[Layout] = &[
     Layout("RULES", MapType::Hash, size_of::<RuleKey>(), size_of::<Rule>(), grows(4096, MAX_RULES)),
     Layout("RULE_HITS", MapType::PerCpuHash, 8, 8, Fixed(MAX_RULE_COUNTERS)),
     Layout("SERVING", MapType::Hash, size_of::<ServingKey>(), size_of::<Serving>(), grows(4096, MAX_SERVING)),
-    Layout(
-        "TRANSLATIONS",
-        MapType::Hash,
-        size_of::<HostKey>(),
-        size_of::<Translation>(),
-        Fixed(MAX_TRANSLATIONS),
-    ),
+    Layout("TRANSLATIONS", MapType::Hash, size_of::<HostKey>(), size_of::<Translation>(), ByFlows),
     Layout("VIPS", MapType::Hash, size_of::<VipKey>(), size_of::<map::Vip>(), grows(1024, MAX_VIPS)),
     Layout("VTEPS", MapType::Array, 4, size_of::<vxlan::Vtep>(), grows(256, MAX_VTEPS)),
 ];
+
+/// Pinned maps outside the ABI. They hold counts that the sweep restores, so a set may lack them, and 0.4.0 may ignore them.
+pub(super) const AUXILIARY: &[Layout] = &[
+    Layout("CT_COUNTS", MapType::PerCpuArray, 4, size_of::<map::ConntrackCounts>(), Fixed(1)),
+    Layout("CT_PENDING", MapType::Array, 4, 8, Fixed(map::PENDING_SLOTS)),
+];
+
+/// Every pinned map except `META`.
+pub(super) fn pinned() -> impl Iterator<Item = &'static Layout> {
+    LAYOUTS.iter().chain(AUXILIARY)
+}
 
 /// `BPF_F_MMAPABLE`.
 const MMAPABLE: u32 = 1 << 10;
@@ -183,6 +190,7 @@ impl Layout {
     pub(super) const fn capacities(&self) -> RangeInclusive<u32> {
         match self.4 {
             Fixed(capacity) => capacity..=capacity,
+            ByFlows => MAX_TRANSLATIONS..=u32::MAX,
             BySettings => 1..=u32::MAX,
             Capacity::Grows { initial, limit } => initial..=limit,
             Capacity::Counters { limit, .. } => 1..=limit,

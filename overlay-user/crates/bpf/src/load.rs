@@ -26,7 +26,7 @@ use super::{
     failpoint::fails,
     features::{self, ContextArgument},
     hooks::{self, PROGRAMS},
-    layouts::{Fit, LAYOUTS},
+    layouts::{Fit, pinned},
     pins::{Pins, Set},
     variant::Variant,
 };
@@ -116,7 +116,7 @@ pub(super) fn add(
     program: Program,
 ) -> Result<(), DatapathError> {
     // The loader would create a missing map, which the other programs do not use.
-    if let Some(layout) = LAYOUTS.iter().find(|layout| !matches!(layout.fit(maps), Fit::Same(_))) {
+    if let Some(layout) = pinned().find(|layout| !matches!(layout.fit(maps), Fit::Same(_))) {
         let reason = format!("the pin of the map {} was removed or replaced; restart the agent", layout.0);
         return Err(refused_by_kernel(&io::Error::other(reason)));
     }
@@ -129,7 +129,7 @@ fn open(maps: Option<&Path>, options: &OpenOptions, capacities: &Capacities) -> 
     // The programs use no kernel types, so the kernel's BTF is freed before the maps are created.
     loader.btf(None);
     if let Some(maps) = maps {
-        for layout in LAYOUTS {
+        for layout in pinned() {
             loader.map_pin_path(layout.0, maps.join(layout.0));
         }
     }

@@ -25,7 +25,7 @@ pub(super) type Loaded = Result<Option<TraceReader>, DatapathError>;
 pub(super) enum Purpose {
     /// A set with larger maps.
     Growth(Replacement),
-    /// A set with the other variant of the programs.
+    /// A set with the other variant of the programs, or with other capacities for translation.
     Variant(Replacement),
     /// One more program for the set in use.
     Program(Program),

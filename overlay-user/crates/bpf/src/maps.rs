@@ -41,6 +41,8 @@ use super::{
 
 /// `BPF_ANY`.
 pub(super) const ANY: u64 = 0;
+/// `BPF_NOEXIST`.
+pub(super) const NOEXIST: u64 = 1;
 
 /// The maps of one set.
 pub(super) struct Maps {

@@ -16,7 +16,7 @@ use overlay_util::files::ignore_missing;
 use super::{
     abi::ABI_VERSION,
     errors::{failed, on_map, refused_by_kernel},
-    layouts::{Fit, LAYOUTS, Layout},
+    layouts::{AUXILIARY, Fit, LAYOUTS, Layout},
     load::{OBJECT, ON_DEMAND},
 };
 
@@ -75,6 +75,14 @@ pub(super) fn find(
     };
     let ours = |meta: &Meta| meta.abi == ABI_VERSION && meta.maps == map_ids(&fits);
     let Some(meta) = meta.filter(ours) else { return Ok(Found::OtherMaps { complete }) };
+    let mut auxiliary = AUXILIARY.iter().map(|layout| layout.fit(maps));
+    if auxiliary.clone().any(|fit| matches!(fit, Fit::Larger(_) | Fit::Other)) {
+        return Ok(Found::OtherMaps { complete: false });
+    }
+    // Loading the programs creates the map.
+    if auxiliary.any(|fit| fit == Fit::Absent) {
+        return Ok(Found::OtherPrograms);
+    }
     // The trace of programs loaded by another process cannot be read.
     let same = trace_sample == 0 && meta.trace_sample == 0 && meta.object == object_hash();
     Ok(if same && program_ids(progs) == Some(meta.programs) { Found::Same } else { Found::OtherPrograms })

@@ -11,7 +11,7 @@ use super::{
     connections,
     errors::{on_map, refused_by_kernel},
     hooks,
-    layouts::{Fit, LAYOUTS},
+    layouts::{AUXILIARY, Fit, pinned},
     load, meta,
     pins::{Pins, Set},
     variant::Variant,
@@ -85,7 +85,8 @@ pub(super) fn stage_next(
     pins.create(Set::Next)?;
     let (from, to) = (pins.maps(Set::Current), pins.maps(Set::Next));
     if maps == Set::Next && can_share_connections(&from, options) {
-        for name in connections::MAPS {
+        let counts = AUXILIARY.iter().map(|layout| layout.0).filter(|name| fits(name, &from));
+        for name in connections::MAPS.into_iter().chain(counts) {
             let map = MapData::from_pin(from.join(name)).map_err(on_map(name))?;
             map.pin(to.join(name)).map_err(|error| refused_by_kernel(&error))?;
         }
@@ -115,5 +116,5 @@ pub(super) fn can_share_connections(dir: &Path, options: &OpenOptions) -> bool {
 
 /// Whether the map with this name is pinned in a directory, and has its layout.
 fn fits(name: &str, dir: &Path) -> bool {
-    LAYOUTS.iter().any(|layout| layout.0 == name && matches!(layout.fit(dir), Fit::Same(_)))
+    pinned().any(|layout| layout.0 == name && matches!(layout.fit(dir), Fit::Same(_)))
 }

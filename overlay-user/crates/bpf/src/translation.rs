@@ -2,6 +2,7 @@
 //! old entries.
 
 mod comparison;
+mod fill;
 mod handshakes;
 mod meter;
 
@@ -19,8 +20,7 @@ use overlay_common::{
     header::{ethertype, protocol},
     mark,
     translation::{
-        self, Advice, BulkFlow, Ending, FlowKey, HostKey, MAX_TRANSLATIONS, Message, Millis, SourcePorts,
-        Translation,
+        self, Advice, BulkFlow, Ending, FlowKey, HostKey, Message, Millis, SourcePorts, Translation,
         wire::{self, HOST_HOP, IpFields, MESSAGE_LEN},
     },
 };
@@ -32,9 +32,11 @@ use overlay_model::{
     },
     tables::{Ifindex, NodeEntry},
 };
+use overlay_util::throttle::Throttle;
 use rustix::time::{ClockId, clock_gettime};
 
 use self::{
+    fill::{Fill, is_crowded},
     handshakes::{BlockedPeers, connected_peers},
     meter::Meters,
 };
@@ -42,12 +44,14 @@ use super::{
     Bpf,
     errors::on_map,
     load::{self, Destination},
-    maps::{entries, open, put, remove},
+    maps::{NOEXIST, entries, open, put, put_many, remove},
     stage::Stage,
     variant::Variant,
 };
 
-const SWEEP_INTERVAL: Duration = Duration::from_millis(400);
+/// The pause between sweeps, which bounds the CPU time that large maps take.
+const THROTTLE: Throttle =
+    Throttle { factor: 10, min: Duration::from_millis(400), max: Duration::from_secs(3) };
 /// The pause after the kernel has refused the programs, which takes seconds.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 /// The node that chooses a port waits this much longer, so that the other has deleted its entry.
@@ -62,6 +66,9 @@ pub(super) struct PathStates {
     blocked: BlockedPeers,
     /// The VTEPs that VXLAN did not reach at the last sweep.
     isolated: BTreeSet<IpAddr>,
+    /// The VTEPs to which new flows may find no room or no source port.
+    crowded: BTreeSet<IpAddr>,
+    fill: Fill,
 }
 
 pub(super) struct TranslationMaps {
@@ -88,16 +95,35 @@ impl TranslationMaps {
             .map_err(on_map("BULK_PORTS"))
     }
 
-    fn sweep_flows(&mut self, is_needed: bool, now: Millis) -> Result<(), DatapathError> {
+    /// Fills larger maps before their programs are attached. What the former programs change afterwards is lost, like any
+    /// update in a race.
+    pub(super) fn copy(&mut self, from: &Self) -> Result<(), DatapathError> {
+        let (keys, flows): (Vec<_>, Vec<_>) = entries(&from.flows, "BULK_FLOWS")?.into_iter().unzip();
+        put_many(&self.flows, "BULK_FLOWS", &keys, &flows).1?;
+        let (keys, connections): (Vec<_>, Vec<_>) =
+            entries(&from.connections, "TRANSLATIONS")?.into_iter().unzip();
+        put_many(&self.connections, "TRANSLATIONS", &keys, &connections).1
+    }
+
+    /// Adds the host connections that the former programs have opened since `copy`, so that their ports are not reused early.
+    pub(super) fn adopt(&mut self, from: &Self) -> Result<(), DatapathError> {
+        for (key, connection) in entries(&from.connections, "TRANSLATIONS")? {
+            let _has_a_copy = self.connections.insert(key, connection, NOEXIST);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of flows that it has found.
+    fn sweep_flows(&mut self, is_needed: bool, limit: u32, now: Millis) -> Result<usize, DatapathError> {
         let flows = entries(&self.flows, "BULK_FLOWS")?;
-        let is_crowded = is_crowded(flows.len(), MAX_TRANSLATIONS);
-        for (key, flow) in flows {
+        let is_crowded = is_crowded(flows.len(), limit);
+        for &(key, flow) in &flows {
             let memory = if flow.host.ports == 0 { CROWDED_MEMORY } else { translation::IDLE };
             if !is_needed || flow.is_expired(now) || is_crowded && flow.idle(now) > memory {
                 remove(&mut self.flows, "BULK_FLOWS", key)?;
             }
         }
-        Ok(())
+        Ok(flows.len())
     }
 
     /// Whether a connection has timed out, or needs the agent to continue its handshake. `must_connect` decides that for a flow
@@ -107,11 +133,6 @@ impl TranslationMaps {
             && (connection.timeout(now).is_some()
                 || connection.is_agreed() && (self.flows.get(&connection.flow, 0).is_ok() || must_connect()))
     }
-}
-
-/// The last eighth of a table is for the flows that gain most.
-const fn is_crowded(entries: usize, capacity: u32) -> bool {
-    entries * 8 > capacity as usize * 7
 }
 
 impl Bpf {
@@ -145,12 +166,17 @@ impl Bpf {
         if Instant::now() < self.translations_due || self.stage != Stage::Committed {
             return None;
         }
-        self.translations_due = Instant::now() + SWEEP_INTERVAL;
-        let (variant, is_needed) = (self.variant(), is_needed());
+        let (variant, is_needed, start) = (self.variant(), is_needed(), Instant::now());
         let is_in_use =
             if variant == Variant::Full { self.sweep(is_needed, vxlan_rtt, is_isolated) } else { Ok(false) };
+        self.translations_due = start + THROTTLE.pause(start.elapsed());
+        let flows = self
+            .path_states
+            .fill
+            .needed(self.maps.capacities.flows(), fill::limit(&self.options.connections));
         // A failed sweep must not keep a finished load waiting.
-        let switched = self.ensure_variant(variant, is_needed || !matches!(is_in_use, Ok(false)));
+        let switched =
+            self.ensure_variant(variant, (is_needed || !matches!(is_in_use, Ok(false))).then_some(flows));
         if !matches!(switched, Ok(()) | Err(DatapathError::Loading)) {
             self.translations_due += RETRY_INTERVAL;
         }
@@ -168,10 +194,10 @@ impl Bpf {
             (now(), self.options.translation);
         let (maps, vteps) = (&mut self.maps.translations, &self.maps.vtep_indices);
         let Some(node) = &self.maps.known_node else { return Ok(false) };
-        maps.sweep_flows(is_needed, now)?;
+        let flows = maps.sweep_flows(is_needed, fill::limit(&self.options.connections), now)?;
         let (connections, paths) =
             (entries(&maps.connections, "TRANSLATIONS")?, entries(&maps.paths, "BULK_PATHS")?);
-        let PathStates { meters, blocked, isolated } = &mut self.path_states;
+        let PathStates { meters, blocked, isolated, crowded, fill } = &mut self.path_states;
         let is_member = |peer: &IpAddr| is_needed && vteps.contains_key(peer);
         blocked.update(&connections, now);
         blocked.0.retain(is_member);
@@ -180,7 +206,9 @@ impl Bpf {
         // The failures during an isolation say nothing about the path, which therefore starts afresh.
         let peers = peers.filter(|peer| !was_isolated.contains(peer));
         let readings = meters.read(peers, &connections, vxlan_rtt, Instant::now());
-        let capacity = MAX_TRANSLATIONS.min(u32::from(last_port - first_port) + 1);
+        *fill = Fill::new(flows, connections.iter().map(|(key, _)| key), node.udp_port);
+        let (capacity, ports) = (self.maps.capacities.flows(), u32::from(last_port - first_port) + 1);
+        *crowded = vteps.keys().copied().filter(|peer| fill.is_crowded(*peer, capacity, ports)).collect();
         for (peer, mut path) in paths {
             let vtep = Ip16::v6(peer).to_ip();
             let advice = match readings.get(&vtep).map(|reading| reading.advice) {
@@ -189,7 +217,7 @@ impl Bpf {
                     remove(&mut maps.paths, "BULK_PATHS", peer)?;
                     continue;
                 }
-                Some(Advice::TRANSLATE) if is_crowded(connections.len(), capacity) => Advice::CONSERVE,
+                Some(Advice::TRANSLATE) if crowded.contains(&vtep) => Advice::CONSERVE,
                 Some(advice) => advice,
             };
             if mem::replace(&mut path.advice, advice) != advice {
@@ -219,9 +247,12 @@ impl Bpf {
         let paths = entries(&self.maps.translations.paths, "BULK_PATHS")?;
         let mut endings: Paths =
             paths.into_iter().map(|(peer, path)| (Ip16::v6(peer).to_ip(), path.ending())).collect();
-        for peer in &self.path_states.blocked.0 {
-            if endings.get(peer).is_none_or(|ending| *ending == Ending::Finished) {
-                endings.insert(*peer, Ending::Blocked);
+        let PathStates { blocked, crowded, .. } = &self.path_states;
+        for (peers, cause) in [(&blocked.0, Ending::Blocked), (crowded, Ending::TableFull)] {
+            for peer in peers {
+                if endings.get(peer).is_none_or(|ending| *ending == Ending::Finished) {
+                    endings.insert(*peer, cause);
+                }
             }
         }
         Ok(endings)

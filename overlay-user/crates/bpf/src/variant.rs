@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use aya::programs::ProgramInfo;
+use overlay_common::translation::MAX_TRANSLATIONS;
 use overlay_model::{datapath::DatapathError, tables::Program};
 
 use super::{
@@ -42,33 +43,39 @@ impl Variant {
 }
 
 impl Bpf {
-    /// Replaces the `running` programs unless they are the smallest that this node needs.
-    pub(super) fn ensure_variant(&mut self, running: Variant, translates: bool) -> Result<(), DatapathError> {
+    /// Replaces the `running` programs unless they are the smallest that this node needs. `flows` is the capacity that
+    /// translation needs, if it is in use.
+    pub(super) fn ensure_variant(
+        &mut self,
+        running: Variant,
+        flows: Option<u32>,
+    ) -> Result<(), DatapathError> {
         let balances = self.maps.known_node.as_ref().is_some_and(|node| node.balances);
-        let needed = if translates || balances { Variant::Full } else { Variant::Base };
+        let needed = if flows.is_some() || balances { Variant::Full } else { Variant::Base };
+        let flows = flows.unwrap_or(MAX_TRANSLATIONS);
         if let Some((Purpose::Variant(new), loaded)) =
             self.loader.take(|purpose| matches!(purpose, Purpose::Variant(_)))
         {
             // Steps may have waited for the loader.
             self.loader.wake();
-            return if new.variant == needed {
+            return if new.variant == needed && new.capacities.flows() >= flows {
                 self.finish_switch(&new, loaded)
             } else {
                 growth::undo(&self.pins, self.stage)
             };
         }
-        if needed == running {
+        if needed == running && flows == self.maps.capacities.flows() {
             Ok(())
         } else if self.loader.is_busy() {
             Err(DatapathError::Loading)
         } else {
-            self.build_set(Purpose::Variant, self.maps.capacities.clone(), needed)
+            self.build_set(Purpose::Variant, self.maps.capacities.clone().with_flows(flows), needed)
         }
     }
 
     pub(super) fn finish_switch(&mut self, new: &Replacement, loaded: Loaded) -> Result<(), DatapathError> {
         self.replace_set(new, loaded)?;
-        tracing::info!(variant = ?new.variant, "the programs were replaced");
+        tracing::info!(variant = ?new.variant, flows = new.capacities.flows(), "the programs were replaced");
         Ok(())
     }
 }

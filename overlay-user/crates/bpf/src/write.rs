@@ -65,12 +65,14 @@ impl Bpf {
             | Op::Detach(_) => (None, None),
         };
         inserted.map_or(Ok(()), |vni| self.before_insert(op, vni))?;
-        let had_connections = matches!(op, Op::DelPort(port) if self.maps.connections.is_tracked(*port)?);
+        let needs_sweep = matches!(op, Op::DelPort(port) if self.maps.connections.is_tracked(*port)?)
+            // Connections to local backends may need return paths now.
+            || matches!(op, Op::SetPort(_, port) if port.host_end.is_some() && !port.egress);
         self.maps.apply(op)?;
         if let Some(vni) = freed {
             self.freed.record(op.table(), vni, Instant::now());
         }
-        if let Some(sweeper) = self.sweeper.as_ref().filter(|_| had_connections) {
+        if let Some(sweeper) = self.sweeper.as_ref().filter(|_| needs_sweep) {
             sweeper.wake();
         }
         Ok(())

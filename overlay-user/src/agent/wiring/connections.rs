@@ -11,6 +11,9 @@ use overlay_util::words::quoted;
 use super::{Agent, Update};
 use crate::agent::{flows::Names, presence::Presences};
 
+/// How long `status` reports an eviction.
+const EVICTION_REPORT_TIME: Duration = Duration::from_mins(5);
+
 impl Agent {
     /// Records whether the connection table is full, and which peers of its connections are gone.
     pub(super) fn check_connections(&mut self) {
@@ -42,6 +45,17 @@ impl Agent {
             self.health.set(ProblemCode::Translation, result.err().map(|error| error.to_string()));
         }
         Some(self.direct.renew(&self.state, self.underlay.probes(), bpf, &mut self.health))
+    }
+
+    /// The message about live flows that the connection table has lately evicted.
+    pub(super) fn recent_evictions(&self) -> Option<String> {
+        let table = self.reconciler.datapath.connections()?;
+        (table.since_eviction()? < EVICTION_REPORT_TIME).then(|| {
+            format!(
+                "the connection table has evicted {} handshakes or UDP flows since the agent started",
+                table.evicted()
+            )
+        })
     }
 
     pub(super) fn check_usage(&mut self, usage: Option<ConnectionUsage>) {

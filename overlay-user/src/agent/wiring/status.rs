@@ -81,6 +81,7 @@ impl Agent {
                 .cloned()
                 .chain(own_notes)
                 .chain(extended(ExtendedCode::AmbiguousBackend, report::ambiguous_backends(state)))
+                .chain(extended(ExtendedCode::FlowsEvicted, Vec::from_iter(self.recent_evictions())))
                 .chain(extended(ExtendedCode::StaleAddress, self.stale_addresses()))
                 .collect(),
             programs: programs

@@ -7,6 +7,7 @@ use overlay_common::{
     MacAddr,
     header::protocol,
     map::{Backend, Fdb, Member, MemberKey, Neigh, NeighKey, Net, Port, Route, RouteKey, Slice, Vip, VipKey},
+    policy::{Lists, Rule, RuleKey},
     vxlan::Vtep,
 };
 use overlay_lab::{
@@ -56,6 +57,7 @@ pub(super) const OUTSIDE: EndpointAddrs = endpoint([200, 0], 7);
 
 /// The ports of `LOCAL`, `HOST` and `NEAR`.
 pub(super) const OTHER_PORTS: [u32; 3] = [77, 78, 79];
+const RULE_LIST: u64 = 1;
 const WIREGUARD: u32 = 9;
 const SLICE: Slice = Slice { base: Ipv4Addr::new(10, 1, 0, 0).to_bits(), len: 256, offset: 256 };
 
@@ -80,6 +82,8 @@ pub(super) struct Network {
     /// The port under test is the host's.
     pub(super) is_host: bool,
     pub(super) is_encrypted: bool,
+    /// The local containers allow only port 80.
+    has_policy: bool,
 }
 
 impl Network {
@@ -89,14 +93,21 @@ impl Network {
         Self {
             vips,
             published: [if is_published { Fdb::PUBLISHED } else { 0 }; 2],
-            is_host: random.below(5) == 0,
+            is_host: random.below(3) == 0,
             is_encrypted: random.below(8) == 0,
+            has_policy: random.below(4) == 0,
         }
     }
 
     /// A network whose host lacks the flag that keeps the fast path from taking a VIP for an egress destination.
     pub(super) fn faulty(_: &mut Random) -> Self {
-        Self { vips: Vips::Pods, published: [0, Fdb::PUBLISHED], is_host: false, is_encrypted: false }
+        Self {
+            vips: Vips::Pods,
+            published: [0, Fdb::PUBLISHED],
+            is_host: false,
+            is_encrypted: false,
+            has_policy: false,
+        }
     }
 
     pub(super) const fn is_published(self) -> bool {
@@ -107,8 +118,12 @@ impl Network {
     pub(super) fn write(self, kernel: &mut Kernel) {
         let flag = |is_set: bool, flag: u32| if is_set { flag } else { 0 };
         let host = Port::EGRESS | flag(self.is_published(), Port::INGRESS);
-        let mut port = port(&[], flag(self.is_host, host));
-        port.slice = SLICE;
+        let mut port = port(&[], flag(self.has_policy, Port::POLICY));
+        (port.slice, port.policy) = (SLICE, Lists { ingress: RULE_LIST, egress: RULE_LIST });
+        kernel.ports.insert(OTHER_PORTS[0], port, 0).expect("PORTS");
+        if self.is_host {
+            port.flags = host;
+        }
         kernel.set_port(&port);
         let flags = flag(self.is_encrypted, Net::ENCRYPTED);
         let mut net =
@@ -135,7 +150,8 @@ impl Network {
     fn write_endpoints(self, kernel: &mut Kernel) {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let services = flag(self.vips != Vips::None, Fdb::SERVICES);
-        let container = |port| Fdb::local(port).with_flags(services | self.published[1]);
+        let container =
+            |port| Fdb::local(port).with_flags(services | self.published[1]).with_policy(self.has_policy);
         let host =
             |port| Fdb::local(port).with_flags(services | self.published[0] | Fdb::HOST | Fdb::FORWARDS);
         let remote = |vtep| Fdb::remote(vtep, services | flag(self.is_encrypted, Fdb::ENCRYPTED));
@@ -207,6 +223,15 @@ impl Network {
 /// Writes what all networks share.
 pub(super) fn fill(kernel: &mut Kernel) {
     kernel.fill();
+    let rules = [
+        (protocol::TCP, 80, Rule::ALLOW),
+        (protocol::UDP, 80, Rule::ALLOW),
+        (Rule::ANY_PROTOCOL, 0, Rule::DENY),
+    ];
+    for (index, (protocol, port, action)) in (0..).zip(rules) {
+        let rule = Rule { peers: 0, counter: 1, ports: [port; 2], protocol, action, then: 0 };
+        kernel.rules.insert(RuleKey { list: RULE_LIST, index }, rule, 0).expect("RULES");
+    }
     let mut vtep = kernel.vteps.get(&0, 0).expect("VTEPS");
     vtep.flags |= Vtep::KEYED;
     kernel.vteps.set(0, vtep, 0).expect("VTEPS");

@@ -22,6 +22,12 @@ pub(crate) struct Connection {
     handshake: Handshake,
     /// Its first packet was a TCP segment other than a SYN.
     is_picked_up: bool,
+    /// It has been waiting for a reply or for its handshake ever since it opened.
+    is_pending: bool,
+    /// The datagrams without a reply, up to three.
+    queries: u32,
+    /// A socket sends to itself, so one entry serves both directions.
+    is_own_reply: bool,
     /// Which sides have sent a FIN.
     fins: [bool; 2],
     /// After a RST: which sides have sent since.
@@ -41,6 +47,9 @@ impl Connection {
             key,
             handshake: if may_be_subscription { Handshake::Complete } else { Handshake::Unanswered },
             is_picked_up: packet.is_mid_stream(),
+            is_pending: !packet.is_mid_stream(),
+            queries: 0,
+            is_own_reply,
             fins: [false; 2],
             since_reset: None,
             unanswered: (false, 0),
@@ -82,6 +91,11 @@ impl Connection {
                 (handshake, _) => handshake,
             };
         }
+        self.queries =
+            if side == CLIENT { (self.queries + 1).min(3) } else { self.queries.saturating_sub(1) };
+        self.is_pending &= !self.is_closed()
+            && self.handshake != Handshake::Complete
+            && (self.key.protocol == TCP || self.queries != 0);
     }
 
     /// Whether a reply with these flags shows that the server has another socket with the tuple: it neither accepts nor
@@ -95,7 +109,11 @@ impl Connection {
         self.since_reset.is_some() || self.fins == [true; 2]
     }
 
-    /// Whether it counts against the size of the table.
+    /// The number of its entries that nothing evicts. With any, it counts against the size of the table.
+    pub(crate) fn assured_entries(&self) -> u64 {
+        if self.is_established() || self.is_pending { 2 - u64::from(self.is_own_reply) } else { 0 }
+    }
+
     pub(crate) fn is_established(&self) -> bool {
         self.handshake == Handshake::Complete && !self.is_closed()
     }

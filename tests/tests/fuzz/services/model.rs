@@ -269,9 +269,11 @@ impl Model {
         self.reverse.get(tuple).is_some_and(|back| self.connections[&back.key].is_established())
     }
 
-    /// The number of established connections.
-    pub(crate) fn established(&self) -> u64 {
-        self.connections.values().filter(|connection| connection.is_established()).count() as u64
+    /// The number of established and pending connections, and of their entries.
+    pub(crate) fn assured(&self) -> (u64, u64) {
+        let entries =
+            self.connections.values().map(Connection::assured_entries).filter(|entries| *entries != 0);
+        (entries.clone().count() as u64, entries.sum())
     }
 
     /// The index of the service whose VIP a frame is addressed to.

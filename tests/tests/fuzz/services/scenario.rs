@@ -189,15 +189,15 @@ impl Scenario {
     }
 }
 
-/// Checks the number of established connections. `is_last`: also that each has two entries, and that no other is left.
+/// Checks the number of established and pending connections. `is_last`: also that each has its entries, and that no other is left.
 fn check_table(model: &Model, rig: &Rig, is_last: bool) -> Result<(), String> {
-    let (expected, counted) = (model.established(), rig.established());
+    let ((expected, entries), counted) = (model.assured(), rig.established());
     if model.is_unsure {
         Ok(())
     } else if counted != expected {
-        Err(format!("{counted} connections are established, not {expected}"))
-    } else if is_last && rig.assured() != 2 * expected {
-        Err(format!("{expected} established connections have {} entries", rig.assured()))
+        Err(format!("{counted} connections are counted, not {expected}"))
+    } else if is_last && rig.assured() != entries {
+        Err(format!("{expected} connections have {} entries", rig.assured()))
     } else {
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::{
 
 use overlay_lab::{Host, Netns, Random, figure, first_seed, full, over_v4};
 use overlay_tests::{
+    delay::Delay,
     support::{addresses, forwarded, v4},
     transfer::{Pair, listen},
 };
@@ -63,7 +64,18 @@ fn transfer(seed: u64, pair: &Pair) -> Duration {
 
 #[test]
 fn no_fault_breaks_a_connection_or_misdelivers_a_byte() {
-    let mut lab = super::lab("transfault", over_v4, "source_ports = \"9000-9015\"");
+    transfer_under_faults("transfault", None);
+}
+
+#[test]
+fn no_fault_breaks_a_delayed_connection() {
+    transfer_under_faults("transdelay", Some(Duration::from_millis(2)));
+}
+
+fn transfer_under_faults(name: &str, round_trip: Option<Duration>) {
+    let mut lab = super::lab(name, over_v4, "source_ports = \"9000-9015\"");
+    let _delay =
+        round_trip.map(|time| Delay::insert(&lab.underlay, &lab.hosts[1].name, time).expect("inserted"));
     let (next, count) = (AtomicU64::new(first_seed()), if full() { 1000 } else { 80 });
     let (client, server) = (&lab.containers[0].netns, &lab.containers[1].netns);
     let run = |port| {

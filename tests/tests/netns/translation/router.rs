@@ -90,6 +90,13 @@ pub(super) fn translated_percents(router: &Netns, dscps: usize, period: Duration
     bytes.chunks(3).map(|own| 100 * (own[0] + own[1]) / own.iter().sum::<u64>().max(1)).collect()
 }
 
+/// The number of offers during `work`: VXLAN packets with a multicast source and only the flag SYN, for IPv4.
+pub(super) fn offers(router: &Netns, work: impl FnOnce()) -> u64 {
+    set_counters(router, ["udp dport 4789 @th,176,8 3 @th,504,8 2".to_owned()].into_iter());
+    work();
+    counts(router, "table ip count", "packets")[0]
+}
+
 /// Starts to count the RSTs whose `REASON` is a failure.
 pub(super) fn count_failures(router: &Netns) {
     set_counters(

@@ -156,7 +156,7 @@ fn translated(old: &FlowKey, flow: &Flow, twin: &Flow, now: Seconds) -> Option<T
     } else if key.protocol != protocol::TCP {
         original.progress.state = Progress::REPLIED;
     }
-    Some(tracked(key, original, twin.mac, is_established))
+    Some(Tracked::new(key, original, twin.mac, is_established))
 }
 
 /// Converts the record of an external client's ingress host. It has no state, and outlived its connection. So it stays in
@@ -171,14 +171,7 @@ fn return_path(old: &FlowKey, flow: &Flow, now: Seconds) -> Tracked {
     original.set_identity(&key, &via, Connection::RETURN_PATH | Connection::EXTERNAL, now);
     original.progress.state =
         if old.protocol == protocol::TCP { Progress::ESTABLISHED } else { Progress::REPLIED };
-    tracked(key, original, via, false)
-}
-
-fn tracked(key: ConnectionKey, mut original: Connection, peer_mac: MacAddr, is_assured: bool) -> Tracked {
-    original.set_id(&key);
-    let mut reply = original;
-    reply.set_reply(&key, &original, &peer_mac);
-    Tracked { key, original, reply: Some(reply), is_assured }
+    Tracked::new(key, original, via, false)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{collections::HashMap, mem, path::Path};
 
 use aya::maps::Map;
 use overlay_common::{
+    MacAddr,
     conntrack::{Progress, Seconds, Timeouts},
     header::protocol,
     map::{Affinity, Connection, ConnectionKey, PortTracking},
@@ -16,13 +17,11 @@ use overlay_model::datapath::DatapathError;
 use super::{
     super::{
         errors::on_map,
-        maps::{entries, open},
+        maps::{NOEXIST, entries, open},
     },
     ConnectionTable, Entries, Store, TableMaps, abi_12, now, twin_key,
 };
 
-/// `BPF_NOEXIST`.
-const NOEXIST: u64 = 1;
 /// `BPF_EXIST`.
 const EXIST: u64 = 2;
 
@@ -34,6 +33,21 @@ pub(super) struct Tracked {
     /// `None` for a verdict of a policy.
     pub(super) reply: Option<Connection>,
     pub(super) is_assured: bool,
+}
+
+impl Tracked {
+    /// Completes an original entry, and derives its twin.
+    pub(super) fn new(
+        key: ConnectionKey,
+        mut original: Connection,
+        peer_mac: MacAddr,
+        is_assured: bool,
+    ) -> Self {
+        original.set_id(&key);
+        let mut reply = original;
+        reply.set_reply(&key, &original, &peer_mac);
+        Self { key, original, reply: Some(reply), is_assured }
+    }
 }
 
 /// The contents of another table.
@@ -167,7 +181,7 @@ impl TableMaps {
 
     /// Adds a connection, unless this table knows better. An assured one is added even beyond the limit, and goes to the
     /// LRU map only if `CONNECTIONS` has no room.
-    fn adopt(&mut self, connection: &Tracked) -> Result<(), DatapathError> {
+    pub(super) fn adopt(&mut self, connection: &Tracked) -> Result<(), DatapathError> {
         let Tracked { key, mut original, reply, is_assured } = *connection;
         // Its handshake may end unseen, and its backend must be checked against this set's tables.
         if original.progress.state < Progress::ESTABLISHED && key.protocol == protocol::TCP {

@@ -34,9 +34,12 @@ use super::{
         errors::{failed, on_map, refused},
         maps::open,
     },
-    ConnectionTable, Store, TableMaps, now,
+    ConnectionTable, Store, TableMaps,
+    evictions::Census,
+    now,
     peers::Peers,
-    port_of,
+    pending::Pending,
+    port_of, return_paths,
     shares::Shares,
     twin_key,
 };
@@ -56,6 +59,7 @@ pub(crate) struct Sweeper {
 struct Sweep {
     ports: HashMap<MapData, u32, Port>,
     shares: Shares,
+    pending: Pending,
     peers: Arc<Mutex<Peers>>,
 }
 
@@ -76,7 +80,12 @@ impl Sweeper {
     /// Starts sweeping a table. The ports pinned in `dir` must be complete: the entries of any other port are deleted.
     pub(crate) fn start(table: ConnectionTable, dir: &Path) -> Result<Self, DatapathError> {
         let (ports, peers) = (open(dir, "PORTS", Map::HashMap)?, Arc::default());
-        let mut sweep = Sweep { ports, shares: Shares::open(dir)?, peers: Arc::clone(&peers) };
+        let mut sweep = Sweep {
+            ports,
+            shares: Shares::open(dir)?,
+            pending: Pending::open(dir)?,
+            peers: Arc::clone(&peers),
+        };
         let (wake, woken) = mpsc::sync_channel(1);
         let spawned = thread::Builder::new().name("sweep".into()).spawn(move || {
             let mut pause = Duration::from_secs(1);
@@ -103,8 +112,9 @@ impl Sweeper {
 struct Pass<'a> {
     timeouts: Timeouts,
     sweep: &'a mut Sweep,
-    /// The ports that this pass has found to exist, with their VNIs.
-    existing: BTreeMap<u32, u32>,
+    /// The ports that this pass has found to exist.
+    existing: BTreeMap<u32, Port>,
+    census: Census,
     /// The assured connections that stay, by class.
     kept: [u64; 2],
     /// Whether a connection that XDP opened is alive.
@@ -114,13 +124,14 @@ struct Pass<'a> {
 impl ConnectionTable {
     /// Sweeps once, and returns the time until the next sweep.
     fn sweep(&self, sweep: &mut Sweep) -> Result<Duration, DatapathError> {
-        let (timeouts, before) = {
+        let (timeouts, before, census) = {
             let maps = self.maps();
-            (maps.config()?.timeouts, maps.usage()?)
+            (maps.config()?.timeouts, maps.usage()?, maps.start_census()?)
         };
         sweep.shares.start_pass();
         lock(&sweep.peers).start_pass();
-        let mut pass = Pass { timeouts, sweep, existing: BTreeMap::new(), kept: [0; 2], has_bypass: false };
+        let mut pass =
+            Pass { timeouts, sweep, existing: BTreeMap::new(), census, kept: [0; 2], has_bypass: false };
         for store in Store::ALL {
             let mut cursor = Cursor::default();
             while let Some(batch) = self.next_batch(store, &mut cursor)? {
@@ -132,8 +143,10 @@ impl ConnectionTable {
                 self.maps().correct_count(&before, pass.kept)?;
                 let after = self.maps().usage()?;
                 pass.sweep.shares.correct(changes(&before, &after, 0))?;
+                pass.sweep.pending.correct()?;
             }
         }
+        self.maps().finish_census(&pass.census)?;
         if !pass.has_bypass {
             self.maps().clear_bypass()?;
         }
@@ -186,6 +199,10 @@ impl Pass<'_> {
         if store == Store::Assured && entry.is_in_share() {
             self.sweep.shares.count(key.ifindex, has_port && !is_expired);
         }
+        if store != Store::Assured {
+            self.census
+                .count(key, entry, &self.timeouts, has_port, || table.maps().assured.get(key, 0).is_ok());
+        }
         // An assured reply entry goes with its original. In an LRU map, the original may have been evicted.
         if (is_expired || !has_port) && !(is_reply && store == Store::Assured) {
             let mut maps = table.maps();
@@ -203,6 +220,12 @@ impl Pass<'_> {
         }
         if store == Store::Assured && !is_reply {
             self.kept[entry.class()] += 1;
+            self.sweep.pending.count(key, entry);
+            if let Some(path) =
+                self.existing.get(&key.ifindex).and_then(|host| return_paths::missing(key, entry, host))
+            {
+                table.maps().adopt(&path)?;
+            }
         }
         Ok(())
     }
@@ -219,9 +242,13 @@ impl Pass<'_> {
         key.protocol == protocol::TCP
             && !entry.has(Connection::REPLY)
             && !is_peer_external
-            && self.existing.get(&port_of(key, entry)).is_some_and(|vni| {
+            && self.existing.get(&port_of(key, entry)).is_some_and(|port| {
                 let deadline = now().since(self.timeouts.unacknowledged);
-                lock(&self.sweep.peers).is_gone((*vni, entry.dst.to_ip()), entry.progress.seen, deadline)
+                lock(&self.sweep.peers).is_gone(
+                    (port.vni(), entry.dst.to_ip()),
+                    entry.progress.seen,
+                    deadline,
+                )
             })
     }
 
@@ -230,7 +257,7 @@ impl Pass<'_> {
             return true;
         }
         let found = self.sweep.ports.get(&ifindex, 0);
-        self.existing.extend(found.iter().map(|port| (ifindex, port.vni())));
+        self.existing.extend(found.iter().map(|port| (ifindex, *port)));
         // Any other error than a missing key must not delete connections.
         !matches!(found, Err(MapError::KeyNotFound))
     }
@@ -266,7 +293,11 @@ impl TableMaps {
 
 /// How many connections of a class the programs have added and removed.
 const fn changes(before: &ConntrackUsage, after: &ConntrackUsage, class: usize) -> [u64; 2] {
-    [after.added[class] - before.added[class], after.removed[class] - before.removed[class]]
+    // A reading misses the batch that a CPU reports at that moment.
+    [
+        after.added[class].saturating_sub(before.added[class]),
+        after.removed[class].saturating_sub(before.removed[class]),
+    ]
 }
 
 /// The number nearest to `estimate` that agrees with a pass which saw `seen` connections while the programs added and

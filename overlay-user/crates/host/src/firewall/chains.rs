@@ -66,9 +66,12 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// Whether it sees only the first packet of a connection.
-    pub(super) fn is_nat(&self) -> bool {
-        self.base.map_or_else(|| [PUBLISHED, MESH].contains(&&*self.name), |base| base.kind == "nat")
+    /// Whether the chain can translate a connection. `FORWARDED` is a NAT chain that only counts.
+    pub(super) fn translates(&self) -> bool {
+        self.base.map_or_else(
+            || [PUBLISHED, MESH].contains(&&*self.name),
+            |base| base.kind == "nat" && self.name != FORWARDED,
+        )
     }
 }
 

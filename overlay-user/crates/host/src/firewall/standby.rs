@@ -25,7 +25,8 @@ pub struct Standby {
 impl Standby {
     /// Makes the table a copy of the NAT chains of these rules. Returns whether that took a batch.
     pub fn sync(&mut self, rules: &Rules) -> Result<bool, FirewallError> {
-        let chains: Vec<_> = chains(rules).into_iter().filter(Chain::is_nat).map(after_main_table).collect();
+        let chains: Vec<_> =
+            chains(rules).into_iter().filter(Chain::translates).map(after_main_table).collect();
         let previous = self.installed.take();
         if chains.is_empty() {
             return Ok(false);

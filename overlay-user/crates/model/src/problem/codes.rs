@@ -352,6 +352,9 @@ problem_codes! {
     AmbiguousBackend, "ambiguous_backend", Note,
         "several containers have a name that a service was given with `--endpoint`, and only the oldest is a backend",
         "remove or rename the other containers; to use them all, give the service --select instead";
+    FlowsEvicted, "flows_evicted", Note,
+        "in the last 5 minutes, the connection table has evicted handshakes or UDP flows that had found no room",
+        "find the source of the flood with `overlay connections`, or raise connections.max";
     StaleAddress, "stale_address", Note,
         "in the last 5 minutes, a client on this node has sent to the former address of a container that now has another address",
         "restart or reload the client, so that it resolves the name again; to prevent this, give the container a fixed address or a service";
