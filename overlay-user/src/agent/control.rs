@@ -157,6 +157,10 @@ impl Control for Handle {
         Ok(edited)
     }
 
+    async fn evicted_flows(&self) -> u64 {
+        self.agent.lock().await.reconciler.datapath.connections().map_or(0, |table| table.evicted())
+    }
+
     async fn status(&self) -> ApiResult<Status> {
         self.agent.lock().await.check_engine().await;
         let gossip = match self.engine().await.membership() {

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use overlay_api::{
     client::{Client, TIMEOUT},
     server::EditOptions,
-    types::{self, NetworkInfo, Status},
+    types::{self, NetworkInfo, NewNetwork, Status},
 };
 
 use super::{
@@ -19,7 +19,8 @@ pub(super) async fn run(client: &Client, command: &Network) -> Result<String> {
     match command {
         Network::Create(args) => {
             let path = options(client, args.publish).await?.append_to(NETWORKS);
-            let created: NetworkInfo = client.post(&path, &create(args), &[], TIMEOUT).await?;
+            let created: NetworkInfo =
+                client.post(&path, &NewNetwork::new(create(args), args.routing), &[], TIMEOUT).await?;
             render(args.output, &created, output::network)
         }
         Network::Update(args) => {
@@ -53,7 +54,6 @@ fn create(args: &NetworkCreate) -> types::NetworkCreate {
         gateways: args.gateways.iter().map(ToString::to_string).collect(),
         mtu: args.mtu,
         encrypted: args.encrypted,
-        routing: args.routing,
         internal: args.internal.unwrap_or_default(),
         host: args.host.unwrap_or_default(),
         egress: args.egress.unwrap_or_default(),

@@ -56,6 +56,9 @@ pub(crate) trait Store: Sync {
     /// [`Engine::changes`](super::Engine::changes).
     async fn apply(&self, edit: Edit, options: EditOptions) -> ApiResult<()>;
 
+    /// Whether a network is translated although nobody has chosen its routing mode.
+    async fn is_translated_by_default(&self, network: &str) -> bool;
+
     /// The objects that are stored but not in effect.
     async fn rejected(&self) -> Rejected;
 

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File, TryLockError},
+    fs::{self, File},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
     thread,
@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
     Cluster, Endpoint, Host, Netns, Network, Node, Underlay, command::run, direct, leftovers, map_parallel,
-    programs::ProgramSet, underlay::add_address, until,
+    name_lock::lock, programs::ProgramSet, underlay::add_address, until,
 };
 
 /// Timeout for a change on one host to reach all hosts.
@@ -126,6 +126,9 @@ pub struct Lab {
     pub containers: Vec<Container>,
     /// What `write_cluster` writes.
     pub cluster: Cluster,
+    /// Whether gossip gives the declared networks its default routing mode. With VXLAN, as in a cluster file, the agents need not
+    /// load other programs.
+    pub uses_default_routing: bool,
     name: String,
     dir: PathBuf,
     engine: Engine,
@@ -153,6 +156,7 @@ impl Lab {
             cluster: Cluster::default(),
             name: name.clone(),
             dir,
+            uses_default_routing: false,
             engine: options.engine,
             reuses_programs: options.reuses_programs,
             _lock: lock,
@@ -290,6 +294,9 @@ impl Lab {
             network.subnets.iter().for_each(|subnet| _ = command.args(["--subnet", subnet]));
             if self.cluster.is_forced_direct(network) {
                 command.args(["--routing", "auto"]);
+            } else if !self.uses_default_routing && first.cli("network create --help")?.contains("--routing")
+            {
+                command.args(["--routing", "vxlan"]);
             }
             run(&mut command).with_context(|| format!("cannot create network {}", network.name))?;
         }
@@ -366,23 +373,6 @@ impl Drop for Lab {
             }
         }
     }
-}
-
-/// Locks the lab's name for this process, waiting for another holder to release it.
-pub(crate) fn lock(name: &str, lock_timeout: Duration) -> Result<File> {
-    let path = leftovers::lock_file(name);
-    let dir = path.parent().context("the lock file has no directory")?;
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}: root is needed", dir.display()))?;
-    let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-    let locked = until(&format!("the lab {name} ends"), lock_timeout, || match file.try_lock() {
-        Err(TryLockError::WouldBlock) => bail!("it is up"),
-        result => Ok(result),
-    });
-    let Ok(locked) = locked else {
-        bail!("a lab named {name} is already up; stop it with Ctrl-C in its terminal")
-    };
-    locked.with_context(|| format!("cannot lock {}", path.display()))?;
-    Ok(file)
 }
 
 #[cfg(test)]

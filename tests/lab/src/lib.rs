@@ -26,6 +26,7 @@ mod leftovers;
 mod load;
 mod machine;
 mod marker;
+mod name_lock;
 mod netns;
 mod nics;
 pub mod oci;

@@ -9,6 +9,7 @@ mod busy;
 mod churn;
 mod conflicts;
 mod death;
+mod default_routing;
 mod defaults;
 mod deletions;
 mod dns;

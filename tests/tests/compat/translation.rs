@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use aya::maps::MapInfo;
 use overlay_lab::{
-    Release, direct, run,
+    Lab, Release, direct, run,
     translation::{TRANSLATED, wait_switched},
     wait_for,
 };
@@ -50,7 +51,7 @@ fn flows_to_and_from_the_latest_release_are_translated() {
     let name = "translation::flows_to_and_from_the_latest_release_are_translated";
     let Some(previous) = Release::LATEST.binary(name) else { return };
     let builder = LabBuilder::pair("ctrans3").network_options(BLUE, TRANSLATED).reuse_programs(false);
-    let lab = builder.with(|lab| lab.hosts[1].overlay = previous).start();
+    let mut lab = builder.with(|lab| lab.hosts[1].overlay = previous).start();
     wait_switched(&lab.hosts, 1).expect("loaded");
     let listener = listen(&container(&lab, "b").netns, PORT);
     let received = || [0, 1].map(|host| forwarded(&lab.hosts[host], "from_translated"));
@@ -62,7 +63,24 @@ fn flows_to_and_from_the_latest_release_are_translated() {
             received().iter().zip(before).all(|(after, before)| *after > before + 200)
         });
     }
+    let pair = Pair::open(&container(&lab, "a").netns, (container(&lab, "b").ips[0], PORT).into(), &listener);
+    pair.stream_while(|| upgrade_keeps_host_connections(&mut lab));
     wait_healthy(&lab, TIMEOUT);
+}
+
+fn upgrade_keeps_host_connections(lab: &mut Lab) {
+    let map_ids = |lab: &Lab| {
+        let id = |name| MapInfo::from_pin(lab.hosts[1].pin_dir.join("maps").join(name)).expect(name).id();
+        ["BULK_FLOWS", "TRANSLATIONS", "CONNECTIONS"].map(id)
+    };
+    let before = map_ids(lab);
+    lab.hosts[1].overlay = lab.hosts[0].overlay.clone();
+    lab.hosts[1].restart_agent().expect("upgraded");
+    let received = forwarded(&lab.hosts[1], "from_translated");
+    wait_for("the stream is still translated", TIMEOUT, || {
+        forwarded(&lab.hosts[1], "from_translated") > received + 200
+    });
+    assert_eq!(map_ids(lab), before);
 }
 
 #[test]

@@ -98,6 +98,8 @@ fn a_rolling_upgrade_and_downgrade_keep_traffic_and_policies() {
                     );
                     wait_on_all(&fleet, "service", &name);
                 }
+                let created = fleet.lab.hosts[index].query(&["network", "create", &format!("n{round}")]);
+                assert_eq!(created.expect("created")["routing"], "vxlan", "an upgrade keeps the default");
                 wait_direct(&fleet);
                 assert_alive(&mut open, "open service connections");
                 listeners.short(&client, vip, End::Client).expect("a new service connection");

@@ -43,6 +43,8 @@ fn the_readme_installs() -> Result<()> {
     figure("kubernetes", "seconds from nothing to a request between two nodes", start.elapsed().as_secs());
     let shown = lab.sh(&overlay_manual::first_block("docs/kubernetes-network.md", "sh"))?;
     ensure!(shown.contains("BACKEND"), "{shown}");
+    let networks = lab.nodes[0].overlay("network list")?;
+    ensure!(networks[0]["routing"] == "translated", "{networks}");
     Ok(())
 }
 

@@ -12,8 +12,13 @@ use overlay_lab::{remove_dir, run};
 use super::NO_REGISTRY;
 use crate::{conda, package::VERSION, project};
 
-/// Each manifest's name, and whether it enforces NetworkPolicies.
-const MANIFESTS: [(&str, bool); 2] = [("overlay.yaml", false), ("overlay-policy.yaml", true)];
+const POLICIES: &str = "--set=kubernetes.enforce_policies=true";
+/// Each manifest's name and Helm values. A released manifest keeps its values, because users apply it to upgrade.
+const MANIFESTS: [(&str, &[&str]); 3] = [
+    ("overlay.yaml", &[]),
+    ("overlay-policy.yaml", &[POLICIES]),
+    ("overlay-recommended.yaml", &[POLICIES, "--set=kubernetes.routing=translated"]),
+];
 
 pub(super) fn helm() -> Result<Command> {
     let installed = || Ok::<_, anyhow::Error>(conda::install("helm", &["kubernetes-helm"])?.join("helm"));
@@ -32,13 +37,10 @@ pub(super) fn write(repository: &str, dir: &Path) -> Result<()> {
     fs::write(&values, fs::read_to_string(&values)?.replace(&format!("{NO_REGISTRY}/overlay"), repository))?;
     run(helm()?.arg("package").arg(&chart).arg("--destination").arg(dir))?;
     remove_dir(&chart)?;
-    for (name, enforces) in MANIFESTS {
+    for (name, values) in MANIFESTS {
         let mut command = helm()?;
         command.args(["template", "overlay", "--namespace", "kube-system"]).arg(archive(dir));
-        fs::write(
-            dir.join(name),
-            run(command.args(enforces.then_some("--set=kubernetes.enforce_policies=true")))?,
-        )?;
+        fs::write(dir.join(name), run(command.args(values))?)?;
     }
     fs::copy(deploy.join("kubernetes/uninstall.yaml"), dir.join("uninstall.yaml"))?;
     Ok(())

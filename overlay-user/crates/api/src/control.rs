@@ -31,13 +31,17 @@ pub trait Control: RuntimeControl + PolicyControl + FlowControl + Clone + Send +
     /// Like `edit`, for a request that may have options. The default refuses any.
     fn edit_with(&self, edit: Edit, options: EditOptions) -> impl Future<Output = ApiResult<Edited>> + Send {
         async move {
-            if options != EditOptions::default() {
+            if (EditOptions { default_routing: false, ..options }) != EditOptions::default() {
                 return Err(ApiError::conflict(
                     "this agent supports neither --publish nor --replace, nor port ranges",
                 ));
             }
             self.edit(edit).await
         }
+    }
+    /// The number of live flows that the connection table has evicted.
+    fn evicted_flows(&self) -> impl Future<Output = u64> + Send {
+        async { 0 }
     }
     /// The node's status.
     fn status(&self) -> impl Future<Output = ApiResult<Status>> + Send;

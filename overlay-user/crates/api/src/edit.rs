@@ -68,6 +68,9 @@ pub struct EditOptions {
     pub last_port: Option<u16>,
     /// The last target of that range. By default, the range has as many targets as ports.
     pub last_target: Option<u16>,
+    /// Whether the body of a new network leaves `routing` to the cluster's default.
+    #[serde(skip)]
+    pub default_routing: bool,
 }
 
 impl EditOptions {

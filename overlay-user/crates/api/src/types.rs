@@ -11,6 +11,7 @@ mod flow;
 mod ipam;
 mod names;
 mod network;
+mod new_network;
 mod perf;
 mod policy;
 mod port;
@@ -35,6 +36,7 @@ pub use flow::{
 };
 pub use ipam::{BlockInfo, IpamFault, IpamInfo, Lease, Leased, Reserve, SubnetInfo};
 pub use network::{NetworkCreate, NetworkInfo, NetworkUpdate};
+pub use new_network::NewNetwork;
 pub use perf::{PerfConnect, PerfPath, PerfResult, PerfServe, PerfServer, PerfTest};
 pub use policy::{Denials, NameMatch, PolicyCreate, PolicyInfo};
 pub use port::{PortPublish, PortsPublish, PublishedPort};

@@ -9,9 +9,9 @@ use ipnet::IpNet;
 use overlay_api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
-        EndpointAdd, EndpointInfo, EndpointLabels, LabelledEndpoint, Lease, Leased, NetworkCreate,
-        NetworkHold, NetworkInfo, NetworkLabel, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish,
-        PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        EndpointAdd, EndpointInfo, EndpointLabels, LabelledEndpoint, Lease, Leased, NetworkHold, NetworkInfo,
+        NetworkLabel, NewNetwork, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish, PublishedCreate,
+        PublishedInfo, ServiceInfo, ServicePut,
     },
 };
 use tokio::time::{Instant, sleep};
@@ -58,7 +58,7 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     /// Creates a network.
     fn create_network(
         &self,
-        create: &NetworkCreate,
+        create: &NewNetwork,
     ) -> impl Future<Output = Result<NetworkInfo, AgentError>> + Send;
     /// Deletes a network that has no endpoints.
     fn delete_network(&self, name: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
@@ -246,7 +246,7 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
         })
     }
 
-    async fn create_network(&self, create: &NetworkCreate) -> Result<NetworkInfo, AgentError> {
+    async fn create_network(&self, create: &NewNetwork) -> Result<NetworkInfo, AgentError> {
         self.call(|client| async move { client.post("/v1/networks", create, &[], BLOCKING_TIMEOUT).await })
             .await
     }

@@ -27,7 +27,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_api::types::NetworkCreate;
+use overlay_api::types::NewNetwork;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::network::network_of;
@@ -76,7 +76,7 @@ pub(super) struct Driver<A> {
     problems: Mutex<Problems>,
     rejoins: Mutex<Rejoins>,
     /// The allocated networks that the cluster does not have yet.
-    allocated: Mutex<BTreeMap<String, NetworkCreate>>,
+    allocated: Mutex<BTreeMap<String, NewNetwork>>,
     /// Held while they are created.
     creating: tokio::sync::Mutex<()>,
     /// Set after each allocation.

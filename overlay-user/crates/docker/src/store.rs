@@ -8,7 +8,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_api::types::NetworkCreate;
+use overlay_api::types::NewNetwork;
 use overlay_model::{cluster::LabelHash, paths::state::DOCKER};
 use overlay_util::state_file::StateFile;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use super::address_pools::Allocations;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Network {
     /// The request that creates it in the cluster, kept to recreate it if it disappears.
-    pub(super) create: NetworkCreate,
+    pub(super) create: NewNetwork,
     /// Whether its containers have no egress.
     pub(super) internal: bool,
     /// The addresses of `--aux-address`, which no container gets.

@@ -91,6 +91,9 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
     if store.generation() == 0 && peers.is_empty() && !is_seed(options) {
         bootstrap::expect_cluster(&options.state_dir).map_err(|error| state(io::Error::other(error)))?;
     }
+    // A start that has failed has published no record of this node.
+    let is_founder =
+        store.own_node().is_none() && peers.is_empty() && !bootstrap::expects_cluster(&options.state_dir);
     let saved = (store.generation(), store.own_node().map_or(0, |node| node.seq));
     // Peers remember each generation for a while, so a node that is rejected repeatedly reuses the same one.
     let mut is_old = store.is_refused();
@@ -150,6 +153,9 @@ pub(super) async fn join(options: &Options, host: &Arc<dyn Host>) -> Result<Goss
                 }
                 // Before the first flush, so that no peer withdraws these endpoints.
                 engine.recover(saved).await;
+                if is_founder {
+                    engine.machine.found();
+                }
                 engine.flush().await;
                 return Ok(engine);
             }

@@ -110,6 +110,18 @@ fn encryption_stays_on_until_it_is_turned_off() {
 }
 
 #[test]
+fn encryption_overrides_translation_and_excludes_direct_routing() {
+    let is_vxlan = |routing: &str, encrypted: bool| {
+        let head = "[node]\nunderlay = \"eth0\"\n[cluster]\nengine = \"kubernetes\"\n[cluster.kubernetes]";
+        let config =
+            Config::parse(&format!("{head}\nrouting = \"{routing}\"\nencrypted = {encrypted}"), "n1");
+        config.ok().map(|config| config.cluster.kubernetes.routing.is_vxlan())
+    };
+    assert_eq!([false, true].map(|encrypted| is_vxlan("translated", encrypted)), [Some(false), Some(true)]);
+    assert_eq!([false, true].map(|encrypted| is_vxlan("fastest", encrypted)), [Some(false), None]);
+}
+
+#[test]
 fn another_setting_does_not_turn_encryption_off() {
     for (line, was_on) in
         [("routing = \"auto\"", true), ("migrate_from_flannel = true", true), ("routing = \"auto\"", false)]

@@ -7,7 +7,7 @@ use overlay_api::{
     server::{ApiError, ApiResult, Control as _, Edit, EditOptions, Edited},
     types::{NetworkCreate, PublishedCreate, PublishedInfo, RouteCreate},
 };
-use overlay_model::cluster::{NodePort, Route, error::MembershipError as EditError};
+use overlay_model::cluster::{NodePort, Route, Routing, error::MembershipError as EditError};
 use tokio::time::sleep;
 
 use super::{Handle, networks};
@@ -24,6 +24,12 @@ impl Handle {
             Edit::CreateNetwork(create) => networks::admit(&*self.agent.lock().await, create, options)?,
             Edit::UpdateNetwork(name, update) => {
                 self.resolve_network(name).await?;
+                if update.encrypted == Some(true)
+                    && let Some(store) = self.engine().await.store()
+                    && store.is_translated_by_default(name).await
+                {
+                    update.routing.get_or_insert(Routing::Vxlan);
+                }
                 networks::admit_update(&*self.agent.lock().await, name, update, options)?;
             }
             Edit::DeleteNetwork(name) => self.resolve_network(name).await?,

@@ -48,9 +48,9 @@ pub(in crate::cli) struct NetworkCreate {
     /// Encrypt traffic between nodes with WireGuard, and drop what cannot be encrypted
     #[arg(long)]
     pub(in crate::cli) encrypted: Option<bool>,
-    /// How packets cross the underlay
-    #[arg(long, value_enum, value_name = "MODE", default_value_t, ignore_case = true)]
-    pub(in crate::cli) routing: Routing,
+    /// How packets cross the underlay [default: translated; vxlan with encryption, or in a cluster from before 0.5.0]
+    #[arg(long, value_enum, value_name = "MODE", ignore_case = true)]
+    pub(in crate::cli) routing: Option<Routing>,
     /// Disable egress, even if other networks on the host have it
     #[arg(long)]
     pub(in crate::cli) internal: Option<bool>,

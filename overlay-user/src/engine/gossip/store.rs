@@ -36,7 +36,12 @@ impl Store for GossipEngine {
             Edit::CreateNetwork(create) => {
                 let vni = create.vni.map(request::vni).transpose()?;
                 let definition = network_definition(&create, options.forwarding == Some(true))?;
-                gossip.create_network(&create.name, vni, definition).await?;
+                let has_routing = !options.default_routing;
+                gossip
+                    .change(|machine| {
+                        machine.create_routed_network(&create.name, vni, definition, has_routing)
+                    })
+                    .await?;
             }
             Edit::UpdateNetwork(name, update) => {
                 let wanted = gossip
@@ -100,6 +105,10 @@ impl Store for GossipEngine {
             Edit::ForgetNode(name) => gossip.remove_node(&name).await?,
         }
         Ok(())
+    }
+
+    async fn is_translated_by_default(&self, network: &str) -> bool {
+        self.gossip.change(|machine| machine.is_translated_by_default(network)).await
     }
 
     async fn rejected(&self) -> Rejected {

@@ -5,13 +5,14 @@ use std::{collections::BTreeMap, net::IpAddr, path::Path};
 use ipnet::IpNet;
 use overlay_api::{
     client::ATTACH_TIMEOUT,
-    types::{NetworkCreate, NetworkInfo},
+    types::{NetworkCreate, NetworkInfo, NewNetwork},
 };
 use overlay_common::Vni;
 use overlay_docker::{
     options::Options,
     subnets::{free_subnet, unique_local},
 };
+use overlay_model::cluster::Routing;
 use overlay_util::words::{list, quoted};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -110,7 +111,7 @@ impl Network {
     }
 
     /// The network to create. Like podman's own networks, it has a gateway and egress unless it is internal.
-    pub(super) fn definition(&self, taken: &[IpNet]) -> Result<NetworkCreate> {
+    pub(super) fn definition(&self, taken: &[IpNet]) -> Result<NewNetwork> {
         let options = self.read_options()?;
         if !(options.dns || self.network_dns_servers.is_empty()) {
             return Err(Code::Config.error("--dns has no effect in a network without DNS; add -o dns=true"));
@@ -128,27 +129,36 @@ impl Network {
             subnet.hosts().find(|ip| *ip != subnet.network()).filter(|_| options.dns || !options.internal)
         };
         let gateways = subnets.iter().filter_map(|(subnet, gateway)| gateway.or_else(|| first(subnet)));
-        Ok(NetworkCreate {
+        let settings = NetworkCreate {
             name: self.overlay_name().to_owned(),
             vni: options.vni.map(Vni::get),
             subnets: subnets.iter().map(|(subnet, _)| subnet.to_string()).collect(),
             gateways: gateways.map(|ip| ip.to_string()).collect(),
             mtu: options.mtu,
             encrypted: options.encrypted,
-            routing: options.routing.unwrap_or_default(),
             internal: options.internal,
             egress: if self.options.contains_key("egress") { options.egress } else { !options.internal },
             publish: options.publish,
             dns: options.dns,
             no_multicast: options.no_multicast,
             ..NetworkCreate::default()
-        })
+        };
+        Ok(NewNetwork::new(settings, options.routing))
     }
 
     /// Rejects settings that differ from those of the cluster's existing network.
     fn check_same(&self, network: &NetworkInfo) -> Result<()> {
         let options = self.read_options()?;
         let mut gateways = self.subnets.iter().filter_map(|own| own.gateway);
+        // Before translation was the default, this option matched a network that was created without any.
+        let is_former_default =
+            (options.routing, network.routing) == (Some(Routing::Vxlan), Routing::Translated);
+        if is_former_default {
+            eprintln!(
+                "overlay: the cluster's network stays translated; run `overlay network update {} --routing vxlan`",
+                network.name
+            );
+        }
         let settings = [
             ("--subnet", self.subnets.iter().any(|own| !network.subnets.contains(&own.subnet.to_string()))),
             ("--gateway", gateways.any(|ip| !network.gateways.contains(&ip.to_string()))),
@@ -157,7 +167,10 @@ impl Network {
             ("-o vni", options.vni.is_some_and(|vni| vni.get() != network.vni)),
             ("-o mtu", options.mtu.is_some() && options.mtu != network.mtu),
             ("-o encrypted", options.encrypted.is_some_and(|encrypted| encrypted != network.encrypted)),
-            ("-o routing", options.routing.is_some_and(|routing| routing != network.routing)),
+            (
+                "-o routing",
+                !is_former_default && options.routing.is_some_and(|routing| routing != network.routing),
+            ),
             ("-o publish", options.publish && !network.publish),
             ("-o dns", self.options.contains_key("dns") && options.dns != network.dns),
             ("--dns", !(network.dns || self.network_dns_servers.is_empty())),

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::{Engine, cgroups, dns::NxdomainServer, engine::EnginePaths, images};
-use crate::{Netns, Underlay, figure, lab::lock, leftovers};
+use crate::{Netns, Underlay, figure, leftovers, name_lock::lock};
 
 /// The underlay's MTU.
 const MTU: u32 = 1500;

@@ -8,7 +8,7 @@ use crate::{
     control::Control,
     edit::{Edit, EditOptions},
     extract::{Agent, Body, Segment},
-    types::{NetworkCreate, NetworkHold, NetworkInfo, NetworkLabel, NetworkUpdate},
+    types::{NetworkCreate, NetworkHold, NetworkInfo, NetworkLabel, NetworkUpdate, NewNetwork},
 };
 
 pub(super) fn router<C: Control>() -> OpenApiRouter<C> {
@@ -36,9 +36,10 @@ async fn networks<C: Control>(Agent(control): Agent<C>) -> Response {
 async fn network_create<C: Control>(
     Agent(control): Agent<C>,
     options: EditOptions,
-    Body(create): Body<NetworkCreate>,
+    Body(NewNetwork { settings, has_routing }): Body<NewNetwork>,
 ) -> Response {
-    created(control.edit_with(Edit::CreateNetwork(create), options).await)
+    let options = EditOptions { default_routing: !has_routing, ..options };
+    created(control.edit_with(Edit::CreateNetwork(settings), options).await)
 }
 
 /// Get a network.

@@ -89,7 +89,8 @@ pub struct NetworkCreate {
     /// Whether to encrypt traffic between nodes. The default comes from the node's configuration.
     #[serde(default)]
     pub encrypted: Option<bool>,
-    /// How its packets cross the underlay.
+    /// How its packets cross the underlay. The default is `translated` for an unencrypted network in a cluster that 0.5.0 or
+    /// later has founded, and otherwise `vxlan`.
     #[serde(default, skip_serializing_if = "Routing::is_vxlan")]
     pub routing: Routing,
     /// Whether to disable egress explicitly.

@@ -5,6 +5,8 @@ use tokio::{
     net::UnixListener,
 };
 
+use overlay_api::types::NetworkCreate;
+
 use super::*;
 
 /// A mock agent that waits as long as an engine does, then returns this response to any request.
@@ -27,7 +29,7 @@ async fn a_slow_agent_is_waited_for_as_long_as_an_engine_waits() {
     const BLUE: &str = r#"{"name":"blue","vni":42,"subnets":["10.1.0.0/24"],"mtu":1450,"encrypted":false}"#;
     let (_dir, agent) = slow(BLUE.to_owned());
     let create = NetworkCreate { name: "blue".to_owned(), ..NetworkCreate::default() };
-    assert_eq!(agent.create_network(&create).await.expect("made").vni, 42);
+    assert_eq!(agent.create_network(&NewNetwork::new(create, None)).await.expect("made").vni, 42);
     let (_dir, agent) = slow(BLUE.to_owned());
     assert_eq!(agent.network("blue").await.expect("there").vni, 42);
     let (_dir, agent) = slow(BLUE.to_owned());

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_api::types::{NetworkCreate, NetworkInfo};
+use overlay_api::types::{NetworkInfo, NewNetwork};
 use overlay_common::Vni;
 use overlay_gossip::membership::free_vni;
 use overlay_util::words::quoted;
@@ -70,7 +70,7 @@ impl<A: AgentApi> Driver<A> {
 
     /// Fails while a removed network still has the VNI or the subnet, as after `docker stack rm` until its tasks have
     /// stopped. The swarm is then made to repeat the allocation.
-    async fn check_predecessors(&self, create: &NetworkCreate) -> DriverResult<()> {
+    async fn check_predecessors(&self, create: &NewNetwork) -> DriverResult<()> {
         if create.vni.is_none() && !create.egress {
             return Ok(());
         }
@@ -137,7 +137,7 @@ impl<A: AgentApi> Driver<A> {
         self.allocated().keys().any(|id| !self.is_refused(id))
     }
 
-    pub(super) fn allocated(&self) -> MutexGuard<'_, BTreeMap<String, NetworkCreate>> {
+    pub(super) fn allocated(&self) -> MutexGuard<'_, BTreeMap<String, NewNetwork>> {
         self.allocated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

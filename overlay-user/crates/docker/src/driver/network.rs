@@ -3,7 +3,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use ipnet::IpNet;
-use overlay_api::types::{NetworkCreate, NetworkInfo};
+use overlay_api::types::{NetworkCreate, NetworkInfo, NewNetwork};
 use overlay_util::words::{list, quoted};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -91,7 +91,7 @@ impl<A: AgentApi> Driver<A> {
         // If the network disappears, it must not return unencrypted.
         let encrypted = ensured.encrypted.then_some(true).or(create.encrypted);
         // After a downgrade, the store would be unreadable with `endpoint_routes`.
-        let create = NetworkCreate { vni: Some(ensured.vni), encrypted, endpoint_routes: false, ..create };
+        (create.vni, create.encrypted, create.endpoint_routes) = (Some(ensured.vni), encrypted, false);
         let auxiliary =
             request.ipv4_data.iter().chain(&request.ipv6_data).flat_map(|pool| pool.aux_addresses.values());
         let auxiliary = auxiliary.filter_map(|ip| ip.split('/').next()?.parse().ok()).collect();
@@ -176,7 +176,7 @@ impl<A: AgentApi> Driver<A> {
     }
 
     /// Creates a network in the cluster, or checks that the existing one of that name is compatible.
-    pub(super) async fn ensure(&self, create: &NetworkCreate) -> DriverResult<NetworkInfo> {
+    pub(super) async fn ensure(&self, create: &NewNetwork) -> DriverResult<NetworkInfo> {
         match self.agent.network(&create.name).await {
             Ok(existing) => check_compatible(&existing, create),
             Err(AgentError::Missing(_)) => match self.agent.create_network(create).await {
@@ -199,7 +199,7 @@ pub(crate) fn network_of(
     options: &Options,
     ipv4: &[Pool],
     ipv6: &[Pool],
-) -> DriverResult<NetworkCreate> {
+) -> DriverResult<NewNetwork> {
     let pools = || ipv4.iter().chain(ipv6);
     let subnets: Vec<String> =
         pools().map(|pool| pool.pool.clone()).filter(|pool| !pool.is_empty()).collect();
@@ -207,16 +207,14 @@ pub(crate) fn network_of(
         return Err(no_subnet());
     }
     let gateways = pools().filter_map(|pool| pool.gateway.split('/').next()).filter(|ip| !ip.is_empty());
-    Ok(NetworkCreate {
+    let settings = NetworkCreate {
         name: name.to_owned(),
         vni: options.vni.map(overlay_common::Vni::get),
         subnets,
         gateways: gateways.map(str::to_owned).collect(),
         mtu: options.mtu,
         encrypted: options.encrypted,
-        routing: options.routing.unwrap_or_default(),
         internal: options.internal,
-        host: false,
         egress: options.egress,
         publish: options.publish,
         // A swarm picks subnets without a look at the hosts' networks.
@@ -225,7 +223,9 @@ pub(crate) fn network_of(
         no_multicast: options.no_multicast,
         reserves_gateway: !options.egress,
         dns: options.dns,
-    })
+        ..NetworkCreate::default()
+    };
+    Ok(NewNetwork::new(settings, options.routing))
 }
 
 /// Returns the existing network if it satisfies the request.

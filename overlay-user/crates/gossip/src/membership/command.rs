@@ -51,9 +51,11 @@ pub(super) fn network(
         both.filter(|(wanted, before)| wanted != before).map(|(wanted, _)| wanted).collect()
     };
     let vni = wanted.vni;
+    // The default routing mode depends on the cluster, so the command always has one.
+    let direct = !wanted.direct;
     let create = format!(
         "overlay network create {name} --vni {vni}{}",
-        changed(&Definition { vni, ..Definition::default() })
+        changed(&Definition { vni, direct, ..Definition::default() })
     );
     match current {
         None => Some(create),

@@ -7,6 +7,7 @@ mod backends;
 mod claim;
 pub(crate) mod clock;
 pub(crate) mod collect;
+mod default_routing;
 mod drained;
 mod earlier;
 mod endpoint;

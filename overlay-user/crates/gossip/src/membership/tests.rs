@@ -1,5 +1,6 @@
 mod allocated;
 mod conflicts;
+mod default_routing;
 mod hosts;
 mod incremental;
 mod lease;

@@ -36,7 +36,7 @@ impl Routing {
         matches!(self, Self::Translated | Self::Fastest)
     }
 
-    /// Whether it is the default, which earlier versions also understand.
+    /// Whether it is the mode that all versions understand.
     pub fn is_vxlan(&self) -> bool {
         *self == Self::Vxlan
     }

@@ -92,7 +92,9 @@ pub(super) fn read(cluster: &Table<'_>) -> Result<KubernetesSection, DocumentErr
         is_set => Ok(is_set),
     };
     let migrate_from_flannel = table.get("migrate_from_flannel").map_or(Ok(false), migrate)?;
-    let routing = read_routing(&table, encrypted)?;
+    // The recommended manifest sets `translated`, so that mode yields like a default.
+    let yields = encrypted && read_routing(&table, false)? == Routing::Translated;
+    let routing = if yields { Routing::Vxlan } else { read_routing(&table, encrypted)? };
     Ok(KubernetesSection {
         migrate_from_flannel,
         keeps_enforcement: table.get("enforce_policies").is_none(),

@@ -8,7 +8,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_api::types::{
-    EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkCreate, NetworkInfo, NodeInfo, Notes,
+    EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkInfo, NewNetwork, NodeInfo, Notes,
     PolicyCreate, PolicyInfo, PortPublish, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo,
     ServicePut,
 };
@@ -45,7 +45,7 @@ impl Fake {
     }
 }
 
-fn info(create: &NetworkCreate) -> NetworkInfo {
+fn info(create: &NewNetwork) -> NetworkInfo {
     NetworkInfo {
         publish: false,
         name: create.name.clone(),
@@ -91,7 +91,7 @@ impl AgentApi for Arc<Fake> {
         subnet.hosts().nth(state.leased).ok_or_else(|| AgentError::Refused("it is full".into()))
     }
 
-    async fn create_network(&self, create: &NetworkCreate) -> Result<NetworkInfo, AgentError> {
+    async fn create_network(&self, create: &NewNetwork) -> Result<NetworkInfo, AgentError> {
         let mut state = self.available()?;
         if state.networks.iter().any(|network| Some(network.vni) == create.vni) {
             return Err(AgentError::Refused("the VNI is taken".into()));

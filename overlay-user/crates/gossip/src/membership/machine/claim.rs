@@ -48,8 +48,10 @@ impl Machine {
             (Some(previous), None) => (previous.stamp().clone(), BTreeMap::new()),
             (None, _) => (stamp.clone(), BTreeMap::new()),
         };
+        let has_routing = inherited.is_some_and(|lineage| lineage.has_routing && lineage.created == created);
         let key = R::key(id);
-        let lineage = Lineage { stamp, created, run, is_undo: false, knew, settings, deleted_with: None };
+        let lineage =
+            Lineage { stamp, created, run, is_undo: false, knew, settings, deleted_with: None, has_routing };
         self.publish(MetaKey::lineage(&key), Some(Record::Meta(Meta::Lineage(lineage))));
         self.publish(key, Some(record.record()));
     }

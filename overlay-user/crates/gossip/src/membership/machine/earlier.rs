@@ -13,12 +13,14 @@ use crate::membership::{
 pub(super) enum Since {
     V0_3,
     V0_4,
+    V0_5,
 }
 
 pub(super) fn is_earlier(node: &NodeRecord, than: Since) -> bool {
     let earlier: &[&str] = match than {
         Since::V0_3 => &["0.0.", "0.1.", "0.2."],
         Since::V0_4 => &["0.0.", "0.1.", "0.2.", "0.3."],
+        Since::V0_5 => &["0.0.", "0.1.", "0.2.", "0.3.", "0.4."],
     };
     earlier.iter().any(|series| node.version.starts_with(series))
 }

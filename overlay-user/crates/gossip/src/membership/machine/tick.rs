@@ -25,6 +25,7 @@ impl Machine {
         if self.seen == self.version {
             return;
         }
+        self.announce_founding();
         self.keep_networks_in_use();
         self.replay_lost_edits();
         self.identify_new_backends();

@@ -116,6 +116,9 @@ pub struct Member {
     /// The number of lost edits that exceed the limit on its reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unlisted: Option<Unlisted>,
+    /// The count at which the cluster was founded, unless a version before 0.5.0 did that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) founded: Option<u64>,
 }
 
 impl Member {
@@ -161,6 +164,9 @@ pub struct Lineage {
     /// The network whose deletion has deleted the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deleted_with: Option<String>,
+    /// Whether the network was created with a routing mode, and not with the cluster's default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_routing: bool,
 }
 
 /// Replaces any number of tombstones: of the objects that the author has seen, all but the survivors are deleted.
