@@ -13,14 +13,17 @@ use serde_json::json;
 
 use self::servers::{Application, Servers};
 use crate::{
-    modes::{self, Mode, SharedEngines, inside},
+    modes::{self, Mode, ROUND_TRIP, SharedEngines, inside},
     options::Options,
 };
 
 /// The modes that it compares.
-const MODES: [&str; 4] = ["hosts", "docker", "ours", "translated"];
+const MODES: [&str; 4] = ["hosts", "docker", "ours", "default"];
 /// The offloads of most virtual NICs.
 const OFFLOADS: &str = "ethtool -K eth0 tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off gro on";
+/// Counts the bytes of host connections and of VXLAN on the underlay's bridge.
+const COUNTERS: &str = "flush ruleset; table bridge count { chain forward { type filter hook forward priority 0; \
+    ip protocol tcp counter; udp dport 4789 counter; }; }";
 
 /// A mode and its servers, which stop first.
 struct Lane {
@@ -71,11 +74,35 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     }
     lanes.iter().try_for_each(|lane| lane.mode.check_stream())?;
+    drop((lanes, shared));
+    let percents = translated_percents()?;
     if let Some(path) = &options.json {
-        let results = json!({ "applications": Application::ALL.map(Application::name), "micros": costs });
+        let names = Application::ALL.map(Application::name);
+        let results = json!({ "applications": names, "micros": costs, "translated_percents": percents });
         fs::write(path, results.to_string()).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
+}
+
+/// The share of each application's bytes that is translated on a path with a delay, where a handshake takes longer.
+fn translated_percents() -> Result<Vec<u64>> {
+    let lane = Lane::start("delayed", &mut SharedEngines::default())?;
+    let nft = |line: &str| run_command(inside("/run/netns/ovb-delayed-ul".as_ref()).args(["nft", line]));
+    let percent = |application: Application| {
+        nft(COUNTERS)?;
+        lane.servers.load(application)?;
+        let listed = nft("list ruleset")?;
+        let bytes: Vec<u64> =
+            listed.split("bytes ").filter_map(|rest| rest.lines().next()?.parse().ok()).collect();
+        let [tcp, udp] = *bytes.first_chunk().context("nft has listed no counters")?;
+        let percent = 100 * tcp / (tcp + udp);
+        println!(
+            "{:32}{percent:3} % of the bytes are translated at a round trip of {ROUND_TRIP:?}",
+            application.name()
+        );
+        Ok(percent)
+    };
+    Application::ALL.into_iter().map(percent).collect()
 }
 
 /// The time that all CPUs have worked, from ticks of 10 ms (`proc_stat(5)`).

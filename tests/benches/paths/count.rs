@@ -6,6 +6,7 @@
 mod forwarding;
 mod iperf3;
 mod node_ports;
+mod one_thread;
 mod pktgen;
 mod profile;
 mod windows;
@@ -73,12 +74,14 @@ fn count(mode: &dyn Mode, workload: &str, meter: Meter) -> Result<()> {
             let flow = Flow::new(&ends)?;
             meter.least(workload, || flow.window())?;
         }
+        "inline" => one_thread::small(&ends, meter)?,
+        "mixed" => one_thread::mixed(&ends, meter)?,
         _ => own(&ends, workload, meter)?,
     }
     if mode.path_packets()? == before {
         bail!("{workload} did not take the expected path ({})", mode.path());
     }
-    if matches!(workload, "iperf3" | "stream") {
+    if matches!(workload, "iperf3" | "stream" | "mixed") {
         mode.check_stream()?;
     }
     mode.check().with_context(|| format!("after {workload}"))

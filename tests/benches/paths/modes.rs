@@ -29,10 +29,11 @@ use anyhow::{Context as _, Result, bail};
 pub(crate) use self::{
     counters::Counters,
     engines::{SharedEngines, inside},
+    ours::ROUND_TRIP,
 };
 
 /// The names of all modes, in the order of the report.
-pub(crate) const ALL: [&str; 30] = [
+pub(crate) const ALL: [&str; 33] = [
     "hosts",
     "routed",
     "redirect",
@@ -47,6 +48,8 @@ pub(crate) const ALL: [&str; 30] = [
     "service",
     "joined",
     "ours",
+    "default",
+    "delayed",
     "direct",
     "fastest",
     "translated",
@@ -60,12 +63,16 @@ pub(crate) const ALL: [&str; 30] = [
     "recorded",
     "docker0",
     "egress",
+    "port",
     "wireguard",
     "esp",
     "secret",
 ];
 /// Modes that run only on request. The last three encrypt.
-pub(crate) const OPT_IN: [&str; 16] = [
+pub(crate) const OPT_IN: [&str; 19] = [
+    "default",
+    "delayed",
+    "port",
     "mesh",
     "publish",
     "direct",
@@ -85,6 +92,9 @@ pub(crate) const OPT_IN: [&str; 16] = [
 ];
 /// The modes that share the Docker engines.
 pub(crate) const IN_DOCKER: [&str; 4] = ["docker", "swarm", "mesh", "publish"];
+
+/// The port of the workloads with one thread, which the mode `port` publishes.
+pub(crate) const SERVER_PORT: u16 = 8080;
 
 /// The client and server of a workload.
 #[derive(Clone, Debug)]
@@ -149,7 +159,7 @@ pub(crate) fn start(name: &str, shared: &mut SharedEngines) -> Result<Box<dyn Mo
         "cilium" => Box::new(cilium::start()?),
         "routed" => Box::new(routed::Routed::start()?),
         "docker0" => Box::new(docker0::Docker0::start()?),
-        "egress" => Box::new(egress::Egress::start()?),
+        "egress" | "port" => Box::new(egress::Egress::start(name == "port")?),
         "wireguard" => Box::new(encrypted::wireguard()?),
         "esp" => Box::new(encrypted::esp()?),
         _ => Box::new(ours::Ours::start(name)?),

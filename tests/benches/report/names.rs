@@ -7,6 +7,8 @@ pub(crate) fn of_mode(mode: &str) -> Result<&'static str> {
         "hosts" => "plain hosts",
         "hosts-xdp" => "plain hosts, with overlay's XDP program attached",
         "ours" => "overlay, VXLAN",
+        "default" => "overlay, no option set",
+        "port" => "overlay, published port with a local backend",
         "direct" => "overlay, direct routing",
         "fastest" => "overlay, direct routing by `fastest`",
         "translated" => "overlay, translated",

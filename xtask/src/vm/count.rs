@@ -81,8 +81,8 @@ struct Options {
     /// The device between the hosts.
     #[arg(long, value_enum, default_value_t = Nic::Veth)]
     nic: Nic,
-    /// The workloads, separated by commas; `own` is the first four [default: own, or with NICs iperf3,rr,pktgen].
-    #[arg(long, value_delimiter = ',', value_parser = ["rr", "udp-rr", "crr", "stream", "own", "iperf3", "pktgen"])]
+    /// The workloads, separated by commas; `own` is the first four, and the mode `port` needs one of the last two [default: own, or with NICs iperf3,rr,pktgen].
+    #[arg(long, value_delimiter = ',', value_parser = ["rr", "udp-rr", "crr", "stream", "own", "iperf3", "pktgen", "inline", "mixed"])]
     load: Vec<String>,
     /// Count with this `overlay` binary, such as an earlier version's. Not for the modes with Docker or Kubernetes.
     #[arg(long, value_name = "FILE", conflicts_with = "accept")]

@@ -4,10 +4,10 @@
 //! One thread holds both sockets, and the agents are paused.
 
 use std::{
-    io::{self, Read as _, Write as _},
+    io,
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Result, ensure};
@@ -18,14 +18,15 @@ use overlay_lab::{
 use rustix::net::sockopt;
 use serde_json::json;
 
-use super::windows::Meter;
+use super::{
+    one_thread::{round_trip, window},
+    windows::Meter,
+};
 
 pub(crate) const MODE: &str = "nftables";
 
 const FIRST_NODE_PORT: u16 = 30_000;
 const SERVER_PORT: u16 = 8080;
-/// The operations in a window.
-const OPERATIONS: u32 = 100;
 const TIMEOUT: Duration = Duration::from_mins(2);
 /// How long the kernel may go on verifying programs and freeing maps for a paused agent.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -75,23 +76,9 @@ pub(super) fn count(meter: Meter) -> Result<()> {
     meter.least("host-rr-least", || window(|| round_trip(&mut open)))
 }
 
-/// The cost of one operation.
-fn window(mut operation: impl FnMut() -> io::Result<()>) -> Result<f64> {
-    let start = Instant::now();
-    (0..OPERATIONS).try_for_each(|_| operation())?;
-    Ok(start.elapsed().as_secs_f64() * 1e9 / f64::from(OPERATIONS))
-}
-
 /// Both ends of a new connection. It closes with a RST, so it leaves no socket behind.
 fn connect(to: SocketAddr, listener: &TcpListener) -> io::Result<[TcpStream; 2]> {
     let client = TcpStream::connect(to)?;
     sockopt::set_socket_linger(&client, Some(Duration::ZERO))?;
     Ok([client, listener.accept()?.0])
-}
-
-fn round_trip([client, server]: &mut [TcpStream; 2]) -> io::Result<()> {
-    client.write_all(&[0])?;
-    server.read_exact(&mut [0])?;
-    server.write_all(&[0])?;
-    client.read_exact(&mut [0])
 }

@@ -3,15 +3,17 @@
 use std::{
     net::{IpAddr, Ipv4Addr},
     path::PathBuf,
+    time::Duration,
 };
 
 use anyhow::{Result, bail, ensure};
 use overlay_common::Counter;
 use overlay_lab::{
-    Lab, Options, Service,
+    Engine, Lab, Options, Service,
     direct::{AUTO, wait_direct},
     translation::{FASTEST, TRANSLATED, wait_switched},
 };
+use overlay_tests::delay::Delay;
 
 use super::{Ends, Mode, counters::Counters, direct, policy};
 use crate::veth;
@@ -19,13 +21,15 @@ use crate::veth;
 /// Two hosts with agents, two containers on the first and one on the second.
 pub(crate) struct Ours {
     lab: Lab,
+    _delay: Option<Delay>,
     /// The variant: `ours` uses veth, `netkit` uses netkit, `secret` an encrypted network, `service` reaches the remote
     /// container through a VIP, and `joined` puts the client in a different, routed network. `direct` uses direct
     /// routing and `xdp` the XDP program, beside which `hosts-xdp` measures the hosts themselves. `policy` and `policy-10k`
     /// have a network policy that allows 10 and 10 000 peers, and `recorded` records all flows. `fastest` is
     /// `direct` with that routing mode.
     variant: &'static str,
-    /// The name of the mode: that of the variant, or `translated` and `translated-VARIANT` in that routing mode.
+    /// The name of the mode: that of the variant, or `translated` and `translated-VARIANT` in that routing mode. `default`
+    /// is a gossip cluster with no option set, and `delayed` adds `ROUND_TRIP` to that.
     name: &'static str,
     /// Counters of the first host.
     counters: Counters,
@@ -36,15 +40,22 @@ const CONTAINERS: [(&str, usize); 3] = [("h1c1", 0), ("h1c2", 0), ("h2c1", 1)];
 /// The VIP of a service whose only backend is the container on the second host.
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 91, 0, 100);
 
+/// The delay of the mode `delayed`, as between two zones of a cloud.
+pub(crate) const ROUND_TRIP: Duration = Duration::from_micros(500);
+
 impl Ours {
     pub(crate) fn start(mode: &'static str) -> Result<Self> {
         let (name, routing) = variant(mode);
         let options = Options {
-            cable: true,
+            cable: mode != "delayed",
+            engine: if matches!(mode, "default" | "delayed") { Engine::Gossip } else { Engine::File },
             reuses_programs: true,
             ..Options::from_environment(format!("ovb-{}", mode.replace("translated-", "t")), 2)?
         };
         let mut lab = Lab::new(&options)?;
+        lab.uses_default_routing = true;
+        let delay =
+            (mode == "delayed").then(|| Delay::insert(&lab.underlay, "h2", ROUND_TRIP)).transpose()?;
         lab.declare_network("bench", 42, &["10.91.0.0/24"]);
         if name == "joined" {
             lab.declare_network("other", 43, &["10.92.0.0/24"]);
@@ -101,7 +112,7 @@ impl Ours {
             lab.hosts.iter().try_for_each(|host| host.query(&["flows", "--record", "1d"]).map(drop))?;
         }
         let counters = Counters::open(&lab.hosts[0].pin_dir)?;
-        Ok(Self { lab, variant: name, name: mode, counters })
+        Ok(Self { lab, _delay: delay, variant: name, name: mode, counters })
     }
 
     /// The devices and programs on this variant's path.
@@ -128,7 +139,8 @@ fn variant(mode: &'static str) -> (&'static str, &'static str) {
     match mode {
         "direct" => ("direct", AUTO),
         "fastest" => ("direct", FASTEST),
-        "translated" => ("ours", TRANSLATED),
+        // Gossip ignores the line.
+        "translated" | "default" | "delayed" => ("ours", TRANSLATED),
         _ => mode.strip_prefix("translated-").map_or((mode, ""), |name| (name, TRANSLATED)),
     }
 }
@@ -183,7 +195,7 @@ impl Mode for Ours {
     fn check_stream(&self) -> Result<()> {
         let translated = self.counters.sum(Counter::ToTranslated)?;
         ensure!(
-            (translated > 0) == self.name.starts_with("translated"),
+            (translated > 0) == (variant(self.name).1 == TRANSLATED),
             "{translated} segments were translated"
         );
         Ok(())

@@ -19,6 +19,13 @@ const OVER_VETH: [(&str, &str); 4] = [
 ];
 /// Those that a policy affects.
 const WITH_POLICY: [(&str, &str); 2] = [OVER_VETH[0], OVER_VETH[2]];
+/// Those of the workloads `inline` and `mixed`.
+const INLINE: [(&str, &str); 2] = [("inline-rr", "TCP round trip"), ("inline-crr", "TCP connection")];
+const SIZES: [(&str, &str); 3] = [
+    ("pooled-fetch", "100 kB on an open connection"),
+    ("fetch", "100 kB on a new one"),
+    ("rr-after-bulk", "round trip after bulk"),
+];
 /// Those over NICs.
 const OVER_NICS: [(&str, &str); 3] =
     [("iperf3", "64 KiB of iperf3"), ("rr", "TCP round trip"), ("pktgen", "64-byte packet")];
@@ -36,7 +43,7 @@ const TIMED: [(&str, &str); 4] = [
 
 /// Replaces the tables that a result file has: `timed`, or for each kernel `count-SERIES`, `NIC-SERIES` and
 /// `forwarding-SERIES`. A count over veth with the mode `policy` or `mesh` replaces that table instead, and one over virtio
-/// with `translated` the tables `translated` and `tc-balancing`.
+/// with `translated` the tables `translated` and `tc-balancing`. The workloads `inline` and `mixed` have the tables `host-paths` and `sizes`.
 pub(super) fn import(data: &mut Data, text: &str, commit: &str) -> Result<()> {
     let results: BTreeMap<String, Value> = serde_json::from_str(text)?;
     if let (Some(facts), Some(figures)) = (results.get("facts"), results.get("figures")) {
@@ -48,6 +55,10 @@ pub(super) fn import(data: &mut Data, text: &str, commit: &str) -> Result<()> {
     }
     for (series, counts) in &results {
         let tables: Vec<(String, &Figures)> = match counts["nic"].as_str().context("the NIC is missing")? {
+            "veth" if counts["instructions"]["port"].is_object() => vec![("host-paths".to_owned(), &INLINE)],
+            _ if counts["instructions"][TRANSLATED]["fetch"].is_number() => {
+                vec![("sizes".to_owned(), &SIZES)]
+            }
             "veth" if counts["instructions"][POLICY].is_object() => vec![(POLICY.to_owned(), &WITH_POLICY)],
             "veth" if counts["instructions"][MESH].is_object() => vec![(MESH.to_owned(), &OVER_VETH)],
             "veth" => vec![(format!("count-{series}"), &OVER_VETH)],

@@ -17,10 +17,13 @@ const ENCRYPTED: [&str; 3] = ["wireguard", "esp", "secret"];
 const CIPHERS: [&str; 6] = ["wireguard", "esp4", "xfrm_user", "seqiv", "gcm", "aesni_intel"];
 /// The module for AES-GCM tags with CLMUL. Newer kernels have it in their crypto library.
 const GHASH: &str = "ghash_clmulni_intel";
+/// The modules of our nftables tables.
+const NAT: &[&str] = &["nft_chain_nat", "nft_ct", "nft_fib_inet", "nft_masq", "nft_nat"];
 /// The modules and programs that single modes and workloads need.
-const NEEDS: [(&str, &[&str], &[&str]); 5] = [
-    ("nftables", &["nft_chain_nat", "nft_ct", "nft_fib_inet", "nft_masq", "nft_nat"], &["nft"]),
-    ("egress", &["nft_chain_nat", "nft_ct", "nft_fib_inet", "nft_masq"], &[]),
+const NEEDS: [(&str, &[&str], &[&str]); 6] = [
+    ("nftables", NAT, &["nft"]),
+    ("egress", NAT, &[]),
+    ("port", NAT, &[]),
     (
         "docker0",
         &["nft_chain_nat", "nft_compat", "xt_MASQUERADE", "xt_addrtype", "xt_conntrack"],

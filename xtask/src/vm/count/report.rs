@@ -15,13 +15,18 @@ use crate::ui;
 pub(super) const IN_PROGRAMS: &str = "rr-programs";
 
 /// The figures, and their headings.
-const FIGURES: [(&str, &str); 15] = [
+const FIGURES: [(&str, &str); 20] = [
     ("iperf3", "64 KiB of iperf3"),
     ("rr", "TCP round trip"),
     (IN_PROGRAMS, "of it in our programs"),
     ("udp-rr", "UDP round trip"),
     ("crr", "connect, request, close"),
     ("stream", "64 KiB of a stream"),
+    ("inline-rr", "round trip, one thread"),
+    ("inline-crr", "connection, one thread"),
+    ("pooled-fetch", "100 kB on an open connection"),
+    ("fetch", "100 kB on a new one"),
+    ("rr-after-bulk", "round trip after bulk"),
     ("pktgen", "64-byte packet"),
     ("forward", "forwarded packet"),
     ("flood", "foreign VXLAN packet"),
@@ -34,7 +39,7 @@ const FIGURES: [(&str, &str); 15] = [
 ];
 
 /// The modes that are also compared with a baseline other than plain hosts.
-const COMPARISONS: [(&str, &str); 19] = [
+const COMPARISONS: [(&str, &str); 20] = [
     ("ours", "headers"),
     ("ours", "docker"),
     ("direct", "redirect"),
@@ -42,6 +47,7 @@ const COMPARISONS: [(&str, &str); 19] = [
     ("direct", "docker"),
     ("fastest", "direct"),
     ("translated", "docker"),
+    ("translated", "ours"),
     ("nodeport", "kube-proxy"),
     ("nodeport-tc", "kube-proxy"),
     ("nodeport-xdp", "kube-proxy"),
