@@ -23,7 +23,7 @@ fn lab(name: &str) -> Result<(Lab, Upstream)> {
     let mut lab = LabBuilder::bare(name, 2).forwarding().gossip().build();
     let upstream = Upstream::for_hosts(&lab)?;
     lab.start_agents()?;
-    lab.hosts[0].cli(&format!("network create {BLUE}"))?;
+    lab.hosts[0].cli(&format!("network create {BLUE} --routing vxlan"))?;
     Ok((lab, upstream))
 }
 

@@ -44,7 +44,9 @@ pub(crate) fn fleet(name: &str, network: &str, containers: &[(usize, &str)]) -> 
     }
     fleet.lab.start_agents().expect("agents");
     fleet.wait_connected();
-    ok(&fleet.lab.hosts[0], &format!("network create {BLUE} --vni 42 {network}"));
+    // With translation, each agent would load its programs twice.
+    let routing = if network.contains("--routing") { "" } else { " --routing vxlan" };
+    ok(&fleet.lab.hosts[0], &format!("network create {BLUE} --vni 42 {network}{routing}"));
     wait_for("both know blue", TIMEOUT, || fleet.get::<Value>(1, "/v1/networks/blue").is_ok());
     fleet.lab.declare_network(BLUE, 42, &["10.1.0.0/16", "fd00:1::/64"]);
     for (number, (host, name)) in (1..).zip(containers) {

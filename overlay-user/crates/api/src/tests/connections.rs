@@ -82,6 +82,7 @@ async fn metrics_have_the_fill_the_limits_and_the_refusals() {
         "max_external 48",
         "refused_total{limit=\"max\"} 2",
         "refused_total{limit=\"max_external\"} 5",
+        "evicted_total 0",
     ];
     assert_eq!(samples, expected);
 }
