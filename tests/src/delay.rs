@@ -40,6 +40,13 @@ impl Delay {
         let address = underlay.netns.ip(&format!("-brief link show {}", Underlay::BRIDGE))?;
         let address = address.split_whitespace().nth(2).unwrap_or_default();
         underlay.netns.ip(&format!("link set {} address {address}", Underlay::BRIDGE))?;
+        // That address may have been the port's, and the new bridge would keep the frames for it.
+        underlay.netns.ip(&format!("link set {port} address 02:00:00:00:de:1a"))?;
+        // A firewall in this namespace must see each packet only once.
+        for table in ["iptables", "ip6tables"] {
+            let _without_br_netfilter =
+                underlay.netns.sysctl(&format!("net/bridge/bridge-nf-call-{table}"), "0");
+        }
         for (device, bridge) in [("near", Underlay::BRIDGE), ("far", "delayed"), (port, "delayed")] {
             underlay.netns.ip(&format!("link set {device} master {bridge} txqueuelen 20000 up"))?;
         }
