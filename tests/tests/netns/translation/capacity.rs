@@ -3,6 +3,7 @@
 use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
+    sync::Mutex,
     time::Instant,
 };
 
@@ -21,6 +22,8 @@ use overlay_tests::{
 use super::{MIB, PORT, TIMEOUT, connect, lab, node, received, wait_translated};
 
 const FLOWS: u32 = MAX_TRANSLATIONS + 108;
+/// A process may be limited to 20 000 files, so the tests take turns with their connections.
+static FILES: Mutex<()> = Mutex::new(());
 
 /// Both ends of `FLOWS` connections.
 fn open_many(lab: &Lab) -> Vec<[TcpStream; 2]> {
@@ -45,6 +48,7 @@ fn translates_beside(lab: &Lab, busy: &mut [[TcpStream; 2]]) -> bool {
 
 #[test]
 fn the_maps_grow_with_the_busy_connections() {
+    let _turn = FILES.lock();
     let lab = lab("transmany", over_v4, "");
     let (earlier, mut busy) = (connect(&lab, ("a", "b"), v4(2).into()), open_many(&lab));
     wait_translated(&lab, &earlier, [4 * MIB, 0]);
@@ -61,6 +65,7 @@ fn the_maps_grow_with_the_busy_connections() {
 
 #[test]
 fn past_the_limit_the_list_of_nodes_says_so() {
+    let _turn = FILES.lock();
     let lab = lab("translimit", over_v4, &format!("[connections]\nmax = {}", 4 * MAX_TRANSLATIONS));
     let mut busy = open_many(&lab);
     assert!(
