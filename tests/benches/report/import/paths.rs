@@ -19,8 +19,9 @@ const OVER_VETH: [(&str, &str); 4] = [
 ];
 /// Those that a policy affects.
 const WITH_POLICY: [(&str, &str); 2] = [OVER_VETH[0], OVER_VETH[2]];
-/// Those of the workloads `inline` and `mixed`.
+/// The figures of the workload `inline`.
 const INLINE: [(&str, &str); 2] = [("inline-rr", "TCP round trip"), ("inline-crr", "TCP connection")];
+/// The figures of the workload `mixed`.
 const SIZES: [(&str, &str); 3] = [
     ("pooled-fetch", "100 kB on an open connection"),
     ("fetch", "100 kB on a new one"),
