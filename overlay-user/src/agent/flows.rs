@@ -3,6 +3,7 @@
 mod former_addresses;
 mod frames;
 mod names;
+mod stale_clients;
 
 use std::{
     future::Future,
@@ -27,7 +28,7 @@ use overlay_util::throttle::Throttle;
 use tokio::time::sleep;
 
 pub(super) use self::names::Names;
-use self::{former_addresses::FormerAddresses, frames::Frames, names::RuleNames};
+use self::{frames::Frames, names::RuleNames, stale_clients::StaleClients};
 use super::clock::unix_time;
 use crate::flows::{
     history::History,
@@ -103,7 +104,7 @@ struct Key {
 pub(super) struct Flows {
     history: History<Group, Arc<Key>>,
     pub(super) frames: Frames,
-    pub(super) former_addresses: FormerAddresses,
+    pub(super) stale_clients: StaleClients,
     rules: RuleNames,
     vxlan_port: u16,
     /// The start and the end of the current recording.
@@ -119,7 +120,7 @@ impl Flows {
         Self {
             history,
             frames: Frames::default(),
-            former_addresses: FormerAddresses::default(),
+            stale_clients: StaleClients::default(),
             rules: RuleNames::default(),
             vxlan_port,
             recording: None,
@@ -138,8 +139,14 @@ impl Flows {
         let (names, now) = (Names::new(cluster, installed), Instant::now());
         for event in events {
             self.add_one(event, state, &names, table);
-            if event.header.event.has(Event::DROPPED) {
-                self.former_addresses.record_drop(Ifindex(event.header.ifindex), &event.frame, &names, now);
+            if let (FlowVerdict::Dropped, Some(reason)) = verdict(event.header.event) {
+                self.stale_clients.record_drop(
+                    Ifindex(event.header.ifindex),
+                    reason,
+                    &event.frame,
+                    &names,
+                    now,
+                );
             }
         }
     }

@@ -35,7 +35,7 @@ impl Agent {
         let mut moved = Vec::new();
         if let Some(changes) = self.state.cluster().and_then(|before| endpoint_changes(before, &event)) {
             moved = self.endpoints.find_moves(&changes);
-            self.flows.former_addresses.change(&changes, Instant::now());
+            self.flows.stale_clients.change(&changes, Instant::now());
         }
         let update = self.update_of(&event);
         if update == Update::Cluster {

@@ -49,12 +49,12 @@ impl Agent {
         )
     }
 
-    /// Describes the former addresses of containers to which local clients still send.
+    /// Describes the unused addresses to which local clients keep sending.
     pub(super) fn stale_addresses(&self) -> Vec<String> {
         let Some(cluster) = self.state.cluster() else { return Vec::new() };
         self.flows
-            .former_addresses
-            .in_use(&flows::Names::new(cluster, self.reconciler.installed()), Instant::now())
+            .stale_clients
+            .notes(&flows::Names::new(cluster, self.reconciler.installed()), Instant::now())
     }
 
     /// Makes the ports track their connections for as long as the recording lasts.

@@ -356,6 +356,6 @@ problem_codes! {
         "in the last 5 minutes, the connection table has evicted handshakes or UDP flows that had found no room",
         "find the source of the flood with `overlay connections`, or raise connections.max";
     StaleAddress, "stale_address", Note,
-        "in the last 5 minutes, a client on this node has sent to the former address of a container that now has another address",
+        "in the last 5 minutes, a client on this node has kept sending to an unused address, such as the former address of a container",
         "restart or reload the client, so that it resolves the name again; to prevent this, give the container a fixed address or a service";
 }
