@@ -85,7 +85,8 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
     let unless_empty = |chain: Chain| (!chain.rules.is_empty(), chain);
     let (ports, devices) = (!translations.is_empty(), !interfaces.is_empty());
     let denies = interfaces.iter().any(|iface| iface.deny_exemptions.is_some());
-    let mangled: Vec<_> = interfaces.iter().filter_map(|iface| Some((iface, mangle(iface)?))).collect();
+    let mangled: Vec<_> =
+        interfaces.iter().filter_map(|iface| Some((iface, mangle(rules, iface)?))).collect();
     // Comparing a device's name costs more than any other match, so each packet does it once per interface.
     let to_mangled = mangled
         .iter()
@@ -247,9 +248,9 @@ fn inward(interfaces: &[Interface]) -> Vec<Rule> {
 ///
 /// A connection between the host and a backend that is not a pod passes the host's interface, although neither end has
 /// its MTU. The kernel keeps no path MTU for a local address (`__mkroute_output`), so the MSS must be right at once.
-fn mangle(iface: &Interface) -> Option<Chain> {
+fn mangle(all: &Rules, iface: &Interface) -> Option<Chain> {
     let clamp = iface.pods.then(|| Rule::new(EXTERNAL_BACKEND).clamp_mss());
-    let rules: Vec<Rule> = clamp.into_iter().chain(marks(iface)).collect();
+    let rules: Vec<Rule> = clamp.into_iter().chain(marks(iface, nat::has_ports(all, iface))).collect();
     (!rules.is_empty()).then(|| Chain { name: format!("marks-{}", iface.device).into(), base: None, rules })
 }
 

@@ -75,8 +75,8 @@ fn published_subnets(rules: &Rules) -> impl Iterator<Item = (&Interface, &IpNet)
 pub(super) fn count_published(rules: &Rules, comment: &'static str) -> impl Iterator<Item = Rule> {
     published_subnets(rules).map(move |(iface, subnet)| {
         // Containers are not external clients, and our own rules drop some of their connections.
-        let rule = Rule::new(comment).oifname(&iface.device).forwarded().iifname_without_prefix(OWN_DEVICES);
-        rule.unconfirmed().was_translated().in_subnet(End::Destination, *subnet).counted()
+        let rule = Rule::new(comment).was_translated().oifname(&iface.device).forwarded();
+        rule.iifname_without_prefix(OWN_DEVICES).unconfirmed().in_subnet(End::Destination, *subnet).counted()
     })
 }
 

@@ -11,7 +11,8 @@ use super::{
 };
 
 /// The rules of an interface's own chain, which sees only the packets that leave through it. The first match decides.
-pub(super) fn marks(iface: &Interface) -> Vec<Rule> {
+/// `masquerades_containers`: the network's containers reach its published ports only with the host's address.
+pub(super) fn marks(iface: &Interface, masquerades_containers: bool) -> Vec<Rule> {
     if !(iface.egress || iface.published) {
         return Vec::new();
     }
@@ -19,6 +20,14 @@ pub(super) fn marks(iface: &Interface) -> Vec<Rule> {
     let marked = |rule: Rule, mark| rule.mark(FIREWALL_MASK, mark).accept();
     let published = |rule: Rule| rule.was_translated().original_direction();
     let mut rules = Vec::new();
+    // Most packets match one of these two shortcuts, which compare no device name.
+    if iface.egress && (iface.published || iface.host.is_some()) {
+        rules.push(marked(rule("replies").reply_direction(), ADMITTED));
+    }
+    if iface.published && masquerades_containers {
+        let external = rule("external clients").only_destination_translated().forwarded();
+        rules.push(marked(if iface.egress { external } else { external.original_direction() }, PUBLISHED));
+    }
     if iface.published {
         rules.push(marked(
             published(rule("published, from this host").locally_generated()),

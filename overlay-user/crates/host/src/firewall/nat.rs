@@ -193,8 +193,7 @@ pub(super) fn sources(rules: &Rules) -> Vec<Rule> {
         let rule = Rule::new("from loopback").oifname(&iface.device).in_subnet(End::Source, LOOPBACK);
         if let Some(ip) = iface.loopback_source { rule.snat_to(ip) } else { rule.masquerade() }
     });
-    // Other tables also forward ports to pods: those of kube-proxy and portmap.
-    let with_ports = interfaces.iter().filter(|iface| !translations.is_empty() || iface.pods);
+    let with_ports = interfaces.iter().filter(|iface| has_ports(rules, iface));
     let neighbours = interfaces.iter().flat_map(|iface| {
         iface.masqueraded_clients.iter().map(|(vip, clients)| {
             let rule = Rule::new("masqueraded clients").oifname(&iface.device).daddr(*vip);
@@ -210,6 +209,11 @@ pub(super) fn sources(rules: &Rules) -> Vec<Rule> {
         .chain(pod_interfaces(interfaces).flat_map(|iface| keep_clients(iface, translations)))
         .chain(missed::count_loopback(rules))
         .collect()
+}
+
+/// Whether ports may lead to an interface. Other tables also forward ports to pods: those of kube-proxy and portmap.
+pub(super) fn has_ports(rules: &Rules, iface: &Interface) -> bool {
+    !rules.translations.is_empty() || iface.pods
 }
 
 /// The first and the last port of the widest unprivileged range between these ascending ports.
@@ -235,7 +239,7 @@ fn masquerade_to_external_backends(iface: &Interface) -> impl Iterator<Item = Ru
 
 /// Makes replies from published ports return through this host.
 fn return_path(iface: &Interface) -> Rule {
-    let rule = Rule::new("back by this host").oifname(&iface.device).was_translated();
+    let rule = Rule::new("back by this host").was_translated().oifname(&iface.device);
     // With egress or published services, replies already return through this host and containers see the client IP;
     // only clients in the same network need masquerading. Otherwise containers have no route to any client.
     if iface.egress || iface.published { rule.iifname(&iface.device).masquerade() } else { rule.masquerade() }

@@ -4,6 +4,7 @@
 //! (`nft_do_chain`).
 
 mod actions;
+mod connection;
 mod key;
 
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +17,7 @@ use netlink_packet_netfilter::nftables::{
 use overlay_common::header::protocol;
 use overlay_model::cluster::{NodePort, Protocol};
 
-pub(super) use self::key::Key;
+pub(super) use self::{connection::State, key::Key};
 use crate::forwarding::Family;
 
 /// The first two registers (`NFT_REG_1`, `NFT_REG_2`).
@@ -29,14 +30,6 @@ const IPV6: u8 = 10;
 /// Headers that offsets count from (`enum nft_payload_bases`).
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
-/// What `ct` loads (`enum nft_ct_keys`).
-const CT_STATE: u32 = 0;
-const CT_DIRECTION: u32 = 1;
-const CT_STATUS: u32 = 2;
-/// The connection is destination-translated (`IPS_DST_NAT`).
-const IPS_DST_NAT: u32 = 1 << 5;
-/// The conntrack entry is confirmed: a packet has left this host or was delivered to it.
-const IPS_CONFIRMED: u32 = 1 << 3;
 /// The `fib` result (`NFT_FIB_RESULT_ADDRTYPE`), its input (`NFTA_FIB_F_DADDR`), and the type of a local address
 /// (`RTN_LOCAL`).
 const FIB_ADDRESS_TYPE: u32 = 3;
@@ -44,18 +37,6 @@ const FIB_DESTINATION: u32 = 1 << 1;
 const LOCAL: u32 = 2;
 /// The ICMPv6 types of neighbour solicitation and advertisement (RFC 4861 sections 4.3 and 4.4).
 const NEIGHBOURS: [u8; 2] = [135, 136];
-
-/// The conntrack state of a packet (`NF_CT_STATE_BIT`).
-#[derive(Clone, Copy, Debug)]
-#[repr(u32)]
-pub(super) enum State {
-    /// Invalid.
-    Invalid = 1,
-    /// Established or related.
-    Established = 1 << 1 | 1 << 2,
-    /// New.
-    New = 1 << 3,
-}
 
 /// Selects the source or the destination. Of devices, those are the input and the output device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,37 +157,6 @@ impl Rule {
         self.push(fib).compare(Operator::Equal, LOCAL.to_ne_bytes())
     }
 
-    /// Matches the conntrack state.
-    pub(super) fn state(self, state: State) -> Self {
-        self.push(raw_expression("ct", &[REGISTERS[0], CT_STATE])).has_any(state as u32)
-    }
-
-    /// Matches destination-translated connections.
-    pub(super) fn was_translated(self) -> Self {
-        self.push(raw_expression("ct", &[REGISTERS[0], CT_STATUS])).has_any(IPS_DST_NAT)
-    }
-
-    /// Matches packets from the initiator of a connection (`IP_CT_DIR_ORIGINAL`).
-    pub(super) fn original_direction(self) -> Self {
-        self.push(raw_expression("ct", &[REGISTERS[0], CT_DIRECTION])).compare(Operator::Equal, [0])
-    }
-
-    /// Matches the first packet of a connection.
-    pub(super) fn unconfirmed(self) -> Self {
-        self.status_lacks(IPS_CONFIRMED)
-    }
-
-    /// Matches connections whose destination is not translated.
-    pub(super) fn untranslated(self) -> Self {
-        self.status_lacks(IPS_DST_NAT)
-    }
-
-    fn status_lacks(self, bit: u32) -> Self {
-        self.push(raw_expression("ct", &[REGISTERS[0], CT_STATUS]))
-            .masked(bit.to_ne_bytes().to_vec())
-            .compare(Operator::Equal, [0; 4])
-    }
-
     /// Matches the protocol and destination port.
     pub(super) fn port(self, protocol: Protocol, port: u16) -> Self {
         self.key(Key::Port(NodePort { port, protocol }))
@@ -319,11 +269,6 @@ impl Rule {
             Cmp::Op(operator),
             Cmp::Data(DataAttribute::Value(value.into())),
         ]))
-    }
-
-    /// Matches if any of these bits is set. Kernel-internal values are in host byte order.
-    fn has_any(self, bits: u32) -> Self {
-        self.masked(bits.to_ne_bytes().to_vec()).compare(Operator::NotEqual, [0; 4])
     }
 }
 

@@ -1,0 +1,76 @@
+//! The matches on a packet's conntrack entry.
+
+use netlink_packet_netfilter::nftables::Operator;
+
+use super::{REGISTERS, Rule, raw_expression};
+
+/// What `ct` loads (`enum nft_ct_keys`).
+const CT_STATE: u32 = 0;
+const CT_DIRECTION: u32 = 1;
+const CT_STATUS: u32 = 2;
+/// The connection is source-translated (`IPS_SRC_NAT`).
+const IPS_SRC_NAT: u32 = 1 << 4;
+/// The connection is destination-translated (`IPS_DST_NAT`).
+const IPS_DST_NAT: u32 = 1 << 5;
+/// The conntrack entry is confirmed: a packet has left this host or was delivered to it.
+const IPS_CONFIRMED: u32 = 1 << 3;
+
+/// The conntrack state of a packet (`NF_CT_STATE_BIT`).
+#[derive(Clone, Copy, Debug)]
+#[repr(u32)]
+pub(in crate::firewall) enum State {
+    /// Invalid.
+    Invalid = 1,
+    /// Established or related.
+    Established = 1 << 1 | 1 << 2,
+    /// New.
+    New = 1 << 3,
+}
+
+impl Rule {
+    /// Matches the conntrack state.
+    pub(in crate::firewall) fn state(self, state: State) -> Self {
+        self.push(raw_expression("ct", &[REGISTERS[0], CT_STATE])).has_any(state as u32)
+    }
+
+    /// Matches destination-translated connections.
+    pub(in crate::firewall) fn was_translated(self) -> Self {
+        self.push(raw_expression("ct", &[REGISTERS[0], CT_STATUS])).has_any(IPS_DST_NAT)
+    }
+
+    /// Matches packets from the initiator of a connection (`IP_CT_DIR_ORIGINAL`).
+    pub(in crate::firewall) fn original_direction(self) -> Self {
+        self.push(raw_expression("ct", &[REGISTERS[0], CT_DIRECTION])).compare(Operator::Equal, [0])
+    }
+
+    /// Matches packets to the initiator of a connection (`IP_CT_DIR_REPLY`).
+    pub(in crate::firewall) fn reply_direction(self) -> Self {
+        self.push(raw_expression("ct", &[REGISTERS[0], CT_DIRECTION])).compare(Operator::Equal, [1])
+    }
+
+    /// Matches destination-translated connections that keep their source.
+    pub(in crate::firewall) fn only_destination_translated(self) -> Self {
+        self.status(IPS_SRC_NAT | IPS_DST_NAT, IPS_DST_NAT)
+    }
+
+    /// Matches the first packet of a connection.
+    pub(in crate::firewall) fn unconfirmed(self) -> Self {
+        self.status(IPS_CONFIRMED, 0)
+    }
+
+    /// Matches connections whose destination is not translated.
+    pub(in crate::firewall) fn untranslated(self) -> Self {
+        self.status(IPS_DST_NAT, 0)
+    }
+
+    fn status(self, mask: u32, bits: u32) -> Self {
+        self.push(raw_expression("ct", &[REGISTERS[0], CT_STATUS]))
+            .masked(mask.to_ne_bytes().to_vec())
+            .compare(Operator::Equal, bits.to_ne_bytes())
+    }
+
+    /// Matches if any of these bits is set. Kernel-internal values are in host byte order.
+    fn has_any(self, bits: u32) -> Self {
+        self.masked(bits.to_ne_bytes().to_vec()).compare(Operator::NotEqual, [0; 4])
+    }
+}
