@@ -9,7 +9,11 @@ pub use crate::deprecated::hop::*;
 /// Decrements the non-zero TTL of an IPv4 packet and updates its checksum.
 #[inline(always)]
 pub const fn decrement_ttl(ip: &mut Ipv4Hdr) {
-    set_ttl(ip, ip.ttl.wrapping_sub(1));
+    // The sum of the header loses this word, in either byte order (RFC 1071 section 2 (B)).
+    const ONE_HOP: u32 = u16::from_ne_bytes([1, 0]) as u32;
+    let sum = !u16::from_ne_bytes(ip.check) as u32 + (0xffff - ONE_HOP);
+    ip.check = (!(sum + (sum >> 16)) as u16).to_ne_bytes();
+    ip.ttl = ip.ttl.wrapping_sub(1);
 }
 
 /// Sets the TTL of an IPv4 packet and updates its checksum.
@@ -39,6 +43,12 @@ mod tests {
         for ttl in (0..64).rev() {
             decrement_ttl(&mut ip);
             assert_eq!((ip.ttl, fold(sum(&ipv4_bytes(&ip)))), (ttl, 0xffff));
+        }
+        for check in 0..=u16::MAX {
+            let [mut decremented, mut set] = [Ipv4Hdr { ttl: 64, check: check.to_be_bytes(), ..ip }; 2];
+            decrement_ttl(&mut decremented);
+            set_ttl(&mut set, 63);
+            assert_eq!(decremented.check, set.check, "{check:#x}");
         }
     }
 }

@@ -92,13 +92,13 @@ pub const fn firewall(mark: u32) -> u32 {
 /// Whether our firewall rules admitted a packet with this mark.
 #[inline(always)]
 pub const fn is_admitted(mark: u32) -> bool {
-    matches!(firewall(mark), ADMITTED..=ROUTED)
+    mark >= ADMITTED && mark < BALANCED || mark & !1 == PUBLISHED_ABI_12
 }
 
 /// Whether the replies to a packet with this mark must return through this host.
 #[inline(always)]
 pub const fn needs_return_path(mark: u32) -> bool {
-    matches!(firewall(mark), PUBLISHED..=ROUTED)
+    mark >= PUBLISHED && mark < BALANCED || mark == PUBLISHED_ABI_12
 }
 
 /// Whether a packet has the mark `ANCHOR`. It has passed the host's firewall, whose rules may have set further bits.
@@ -206,6 +206,16 @@ pub const fn parse_message(mark: u32) -> Option<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_predicates_agree_with_the_firewalls_mark() {
+        for mark in (0..256)
+            .flat_map(|high| [0, 0x76_0000, 0x76_0001, 0x76_0002, 0xff_ffff].map(|low| high << 24 | low))
+        {
+            assert_eq!(is_admitted(mark), matches!(firewall(mark), ADMITTED..=ROUTED), "{mark:#x}");
+            assert_eq!(needs_return_path(mark), matches!(firewall(mark), PUBLISHED..=ROUTED), "{mark:#x}");
+        }
+    }
 
     #[test]
     fn firewall_marks_ignore_the_bits_of_other_software() {

@@ -17,6 +17,19 @@ pub(crate) fn zero() -> u64 {
     0
 }
 
+/// Makes the compiler read a map value again. The verifier knows nothing about what it reads there, so the paths that have led
+/// here merge. With the same fields in registers, it follows each path to the end.
+#[inline(always)]
+pub(crate) fn merge_paths<T>(value: &mut T) {
+    #[cfg(target_arch = "bpf")]
+    // SAFETY: the instruction changes nothing. Without one, the kernel would reject the line information.
+    unsafe {
+        core::arch::asm!("{0} = {0}", in(reg) core::ptr::from_mut(value), options(nostack));
+    }
+    #[cfg(not(target_arch = "bpf"))]
+    core::hint::black_box(value);
+}
+
 /// A pseudo-random number.
 #[inline(always)]
 pub(crate) fn random() -> u32 {

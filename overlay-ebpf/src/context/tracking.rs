@@ -2,7 +2,7 @@
 
 use overlay_common::{
     DropReason, MacAddr,
-    conntrack::{Seconds, Segment},
+    conntrack::{Progress, Seconds, Segment},
     copy,
     map::{Connection, ConnectionKey},
 };
@@ -16,6 +16,8 @@ pub(crate) struct Tracking {
     /// Where the packet shows its flow.
     pub(crate) headers: Headers,
     pub(crate) now: Seconds,
+    /// The state of the packet's connection before the packet.
+    pub(crate) before: Progress,
     /// `ConntrackConfig::generation` when the packet arrived.
     pub(crate) generation: u32,
     /// Whether the port has had flows of external clients.

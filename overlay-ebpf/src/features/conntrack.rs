@@ -63,16 +63,19 @@ pub(crate) fn may_be_tracked(pkt: &Skb, flow: &Flow, fdb: Fdb) -> bool {
         Fdb::SERVICE => true,
         // It may be for a VIP behind the gateway, or for an external client.
         Fdb::GATEWAY => {
-            let port = maps::port_tracking(pkt.ifindex());
-            port.has_external | port.has_published != 0
-                || has_vips
-                    && (flow.protocol != protocol::TCP
-                        || port.is_client != 0
-                        || mark::needs_return_path(pkt.mark())
-                        || is_syn_or_reset(pkt, flow))
+            tracks_all_routed(pkt, flow, fdb)
+                || has_vips && (mark::needs_return_path(pkt.mark()) || is_syn_or_reset(pkt, flow))
         }
         _ => has_vips && may_clash(pkt, flow),
     }
+}
+
+/// Whether every packet of a flow through the gateway needs `outbound`, whatever its mark and its TCP flags.
+#[inline(always)]
+pub(crate) fn tracks_all_routed(pkt: &Skb, flow: &Flow, gateway: Fdb) -> bool {
+    let port = maps::port_tracking(pkt.ifindex());
+    port.has_external | port.has_published != 0
+        || gateway.flags() & Fdb::SERVICES != 0 && (flow.protocol != protocol::TCP || port.is_client != 0)
 }
 
 /// Whether a packet to an endpoint's own address may have, or take, the tuple that a flow to a VIP was translated to.
@@ -132,7 +135,7 @@ pub(crate) fn outbound(pkt: &Skb, cx: &mut ContextCell, delivery: u8) -> Result<
 }
 
 /// Tracks a packet that is about to enter a port, without changing it, and returns whether it has a translation.
-/// `is_client`: the port has had flows to VIPs. `is_published`: external clients may reach it.
+/// `is_client`: the port has had flows to VIPs. `is_published`: the packet may come through a published port.
 #[inline(always)]
 pub(crate) fn inbound(
     pkt: &Skb,
@@ -141,8 +144,7 @@ pub(crate) fn inbound(
     is_client: bool,
     is_published: bool,
 ) -> Result<bool, DropReason> {
-    let may_be_external =
-        is_published && mark::firewall(pkt.mark()) != mark::ADMITTED && !parse::has_derived_source(pkt);
+    let may_be_external = is_published && !parse::has_derived_source(pkt);
     // A packet that cannot be parsed belongs to no connection, and is the endpoint's to drop.
     if !(is_client || may_be_external)
         || parse::packet(pkt, cx, ifindex, ConnectionKey::INBOUND) != Ok(Parsed::Flow)

@@ -3,6 +3,7 @@
 use overlay_common::{
     DropReason,
     map::{Connection, Fdb},
+    mark,
 };
 
 use crate::{
@@ -37,7 +38,8 @@ pub(crate) fn to_endpoint(
     if fdb.flags() & (Fdb::SERVICES | Fdb::PUBLISHED) != 0 {
         let is_client = maps::port_tracking(fdb.to()).is_client != 0;
         // The host's port is where external clients come from.
-        let is_published = fdb.flags() & (Fdb::PUBLISHED | Fdb::HOST) == Fdb::PUBLISHED;
+        let is_published = fdb.flags() & (Fdb::PUBLISHED | Fdb::HOST) == Fdb::PUBLISHED
+            && mark::firewall(pkt.mark()) != mark::ADMITTED;
         if (is_client || is_published)
             && translate(pkt, cx, fdb.to(), is_client, is_published)? == Receiver::ExternalClient
         {

@@ -12,6 +12,7 @@ use overlay_common::{
 use crate::{
     context::{ContextCell, Tracking},
     features::fast_path,
+    helpers::merge_paths,
     maps::{self, Placement, Room, Stored},
     stage::{stage, stage_enum},
 };
@@ -182,6 +183,26 @@ impl Tracking {
         if self.follow_steady(own, stored) {
             return Ok(Lookup::Tracked);
         }
+        merge_paths(self);
+        self.follow_change(config, own, stored, is_rechecked)
+    }
+
+    /// The packet, with its direction in the connection.
+    #[inline(always)]
+    fn directed_segment(&self) -> Segment {
+        Segment { is_reply: self.packet.is_reply(), ..self.segment() }
+    }
+
+    /// Follows a packet that may change the state of its connection, whose original entry is `stored`.
+    #[inline(always)]
+    fn follow_change(
+        &mut self,
+        config: &ConntrackConfig,
+        own: Stored,
+        stored: Stored,
+        is_rechecked: bool,
+    ) -> Result<Lookup, DropReason> {
+        let Segment { protocol, flags, is_reply } = self.directed_segment();
         let original = &self.packet.ordered().0.entry;
         if original.is_expired(protocol, &config.timeouts, self.now) {
             return Ok(Lookup::Unknown);
@@ -211,13 +232,14 @@ impl Tracking {
         {
             return Ok(Lookup::Tracked);
         }
-        self.advance(stored, Segment { protocol, flags, is_reply }, is_rechecked)
+        merge_paths(self);
+        self.advance(stored, is_rechecked)
     }
 
     /// A shortcut for most packets of an established connection, whose original entry is `stored`. Returns whether it applied.
     #[inline(always)]
     fn follow_steady(&mut self, own: Stored, stored: Stored) -> bool {
-        let segment = Segment { is_reply: self.packet.is_reply(), ..self.segment() };
+        let segment = self.directed_segment();
         let (original, is_tcp) = (self.packet.ordered().0, segment.protocol == protocol::TCP);
         let is_steady = fast_path::is_enabled()
             && original.entry.progress.is_steady(segment.flags, self.now)
@@ -248,15 +270,12 @@ impl Tracking {
 
     /// Updates the state of the connection whose original entry is `stored`.
     #[inline(always)]
-    fn advance(
-        &mut self,
-        stored: Stored,
-        segment: Segment,
-        is_rechecked: bool,
-    ) -> Result<Lookup, DropReason> {
+    fn advance(&mut self, stored: Stored, is_rechecked: bool) -> Result<Lookup, DropReason> {
+        let segment = self.directed_segment();
         let original = self.packet.ordered().0;
         let entry = &mut original.entry;
         let (before, is_tcp) = (entry.progress, segment.protocol == protocol::TCP);
+        copy(&mut self.before, &entry.progress);
         // A reply to a SYN that neither accepts nor refuses it comes from a socket that has this tuple already: an
         // untracked connection of the same client, or one in TIME-WAIT.
         if is_tcp
@@ -272,10 +291,19 @@ impl Tracking {
         if is_rechecked {
             entry.generation = self.generation;
         }
-        match original.place(before, segment.flags) {
+        merge_paths(self);
+        self.save(stored, is_rechecked)
+    }
+
+    /// Writes the new state to the original entry, unless the connection must move to another map.
+    #[inline(always)]
+    fn save(&mut self, stored: Stored, is_rechecked: bool) -> Result<Lookup, DropReason> {
+        let original = self.packet.ordered().0;
+        match original.place(self.before, self.headers.flags) {
             Placement::Unchanged => {}
             Placement::Ended => return Ok(Lookup::Demote),
             Placement::Established => {
+                let is_tcp = original.key.protocol == protocol::TCP;
                 let room = if is_tcp { Room::Whole } else { Room::Half };
                 match (
                     maps::check_room(original.key.ifindex, original.entry.flags, room),
@@ -290,8 +318,8 @@ impl Tracking {
             }
         }
         let entry = &original.entry;
-        stored.update(entry.id, before, entry.progress, is_rechecked.then_some(entry.generation));
-        original.share_fin(stored, segment.flags);
+        stored.update(entry.id, self.before, entry.progress, is_rechecked.then_some(entry.generation));
+        original.share_fin(stored, self.headers.flags);
         Ok(Lookup::Tracked)
     }
 

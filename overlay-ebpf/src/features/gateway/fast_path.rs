@@ -81,11 +81,11 @@ fn decide(pkt: &Skb, flow: &Flow, (vni, gateway): (u32, Fdb), hop: &mut Hop) -> 
     };
     let is_unusual = if hop.fdb.delivery() == Fdb::PEER {
         // A packet for a host with published ports may be for an external client or a VIP.
-        hop.fdb.flags() & Fdb::PUBLISHED != 0 && conntrack::may_be_tracked(pkt, flow, gateway)
+        hop.fdb.flags() & Fdb::PUBLISHED != 0 && conntrack::tracks_all_routed(pkt, flow, gateway)
     } else {
         hop.fdb.flags() & Fdb::ENCRYPTED != 0
     };
-    // With VIPs, the caller has checked `may_clash`.
+    // The caller has checked the mark and, with VIPs, `may_clash`.
     if is_unusual || gateway.flags() & Fdb::SERVICES == 0 && conntrack::may_clash_with_external(pkt, flow) {
         return None;
     }
