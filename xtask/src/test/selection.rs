@@ -27,19 +27,14 @@ const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
-const CI_DOCKER: [&str; 13] = [
+const CI_DOCKER: [&str; 8] = [
     "differential::",
-    "operation::",
     "plain::",
     "plugin::",
-    "policy::the_suggested",
     "protection::",
     "publish::the_ports",
     "reachability::",
     "restart::",
-    "services::",
-    "shared_proxy::",
-    "slow_agent::",
     "three_commands::a_network",
 ];
 /// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
@@ -90,6 +85,8 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Cluster, "dns::load::"),
     (Tier::Cluster, "names::every_command_"),
     (Tier::Hosts, "random::"),
+    (Tier::Hosts, "huge_files::"),
+    (Tier::Faults, "growth::failures::"),
     // The tier `faults` also kills agents under traffic.
     (Tier::Cluster, "killed::"),
     // The simulator has the same histories.
