@@ -16,8 +16,9 @@ use super::{flags::NO_PREALLOC, network::net};
 #[map]
 static DIRECT_PATHS: HashMap<DirectKey, Deadline> = HashMap::with_max_entries(MAX_DIRECT_PATHS, NO_PREALLOC);
 /// The period in which each slot last gave a sample. Not pinned: nothing in it matters after that period.
+/// One element holds all slots, because the kernel pads each element to 8 bytes.
 #[map]
-static DIRECT_SAMPLES: Array<u32> = Array::with_max_entries(SAMPLE_SLOTS, 0);
+static DIRECT_SAMPLES: Array<[u16; SAMPLE_SLOTS as usize]> = Array::with_max_entries(1, 0);
 
 /// The most samples in a period, which lasts 2^31 ns.
 const SAMPLE_SLOTS: u32 = 4096;
@@ -40,15 +41,13 @@ pub(crate) fn is_direct_path(key: &DirectKey, now: u64) -> bool {
 #[inline(always)]
 pub(crate) fn is_sample_due(kind: u64, now: u64) -> bool {
     let period = now >> PERIOD_BITS;
-    let Some(last) = DIRECT_SAMPLES.get_ptr_mut(entropy::pick_index(SAMPLE_SLOTS, kind ^ period << 32))
-    else {
-        return false;
-    };
+    let Some(slots) = DIRECT_SAMPLES.get_ptr_mut(0) else { return false };
+    let slot = entropy::pick_index(SAMPLE_SLOTS, kind ^ period << 32) % SAMPLE_SLOTS;
     // SAFETY: an array element is never freed. A race gives a second sample.
-    let last = unsafe { &mut *last };
-    let is_due = *last != period as u32;
+    let last = unsafe { &mut (*slots)[slot as usize] };
+    let is_due = *last != period as u16;
     if is_due {
-        *last = period as u32;
+        *last = period as u16;
     }
     is_due
 }
