@@ -27,21 +27,29 @@ fn a_client_of_a_former_address_is_reported_until_it_is_detached() -> Result<()>
     }
     let moves =
         [0, 1].map(|family| format!("\"db\" has moved from {} to {}", former[family], current[family]));
-    send_until_noted(&fleet, former, &moves)?;
+    send_until_noted(&fleet, former, current, &moves)?;
     fleet.lab.hosts[0].restart_agent()?;
-    send_until_noted(&fleet, former, &former.map(|ip| format!("no container has {ip}")))?;
+    send_until_noted(&fleet, former, current, &former.map(|ip| format!("no container has {ip}")))?;
     wait_healthy(&fleet);
     ok(&fleet.lab.hosts[0], "endpoint delete proxy");
     ensure!(notes(&fleet).is_empty(), "{:?}", notes(&fleet));
     Ok(())
 }
 
-/// Sends from `proxy` to each address, until the notes start with these facts and name only that client.
-fn send_until_noted(fleet: &Fleet, addresses: [IpAddr; 2], facts: &[String; 2]) -> Result<()> {
+/// Sends from `proxy` to the former addresses and from `resolving` to the current addresses, until the notes start with
+/// these facts and name only `proxy`.
+fn send_until_noted(
+    fleet: &Fleet,
+    former: [IpAddr; 2],
+    current: [IpAddr; 2],
+    facts: &[String; 2],
+) -> Result<()> {
     let socket = container(&fleet.lab, "proxy").netns.bind_udp("[::]:0")?;
+    let control = container(&fleet.lab, "resolving").netns.bind_udp("[::]:0")?;
     until("both addresses are reported", 2 * TIMEOUT, || {
-        for ip in addresses {
-            socket.send_to(b"request", (ip, 5432))?;
+        for (former, current) in former.into_iter().zip(current) {
+            socket.send_to(b"request", (former, 5432))?;
+            control.send_to(b"request", (current, 5432))?;
         }
         let notes = notes(fleet);
         let is_noted = |fact| {

@@ -6,7 +6,7 @@
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     time::{Duration, Instant},
 };
@@ -17,7 +17,7 @@ use overlay_util::words::{list, quoted};
 
 use super::{
     Names,
-    former_addresses::{Address, FormerAddresses, Owner},
+    former_addresses::{Address, FormerAddresses, Name, Owner, addresses, used_addresses},
 };
 use crate::{agent::changes::EndpointChange, flows::packet::Packet};
 
@@ -25,7 +25,7 @@ use crate::{agent::changes::EndpointChange, flows::packet::Packet};
 const MAX_TARGETS: usize = 32;
 /// Maximum number of addresses that the status reports.
 const MAX_NOTES: usize = 16;
-/// A client must send for this long: the kernel probes a neighbour for 8 seconds after its last use.
+/// Drops count from this long after a move: the kernel probes a neighbour for 8 seconds after its last use.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a client is reported after its last dropped packet.
 const REPORT_TIME: Duration = Duration::from_mins(5);
@@ -41,16 +41,26 @@ pub(in crate::agent) struct StaleClients {
 struct Drops {
     /// The container that had the address, if this agent has seen it.
     owner: Option<Owner>,
-    first: Instant,
+    /// The owner before that container, if the client was sending to the address already.
+    earlier_owner: Option<Owner>,
+    /// When the owner moved. Without an owner, this is the time of the first drop.
+    since: Instant,
     last: Instant,
 }
 
 impl StaleClients {
     pub(in crate::agent) fn change(&mut self, changes: &[EndpointChange<'_>], now: Instant) {
-        self.former.change(changes, now);
+        // The first event of a large cluster has many changes, and nothing to compare them with.
+        let is_blank = self.targets.is_empty() && self.former.len() == 0;
+        let compared = if is_blank { &[] } else { changes };
+        let arrivals = Name::arrivals(compared);
+        let used: BTreeSet<_> = used_addresses(compared).collect();
+        self.former.change(changes, &arrivals, now);
         for targets in self.targets.values_mut() {
-            targets.retain(|address, drops| {
-                !changes.iter().any(|change| drops.is_outdated_by(address, *change))
+            // While a container was stopped, no client could know its next address.
+            targets.retain(|address, drops| match drops.owner {
+                Some(_) => !drops.owners().any(|owner| owner.has_any_of(&arrivals)),
+                None => !used.contains(address),
             });
         }
     }
@@ -69,8 +79,8 @@ impl StaleClients {
             self.targets.retain(|client, _| names.port(*client).is_some());
         }
         let targets = self.targets.entry(device).or_default();
-        let new = Drops { owner: self.former.owner(&address).cloned(), first: now, last: now };
-        targets.entry(address).or_insert(new).last = now;
+        let owner = self.former.owner(&address);
+        targets.entry(address).or_insert_with(|| Drops::new(owner, now)).add(owner, now);
         if targets.len() > MAX_TARGETS {
             let oldest = targets.iter().min_by_key(|(_, drops)| (drops.is_reported(now), drops.last));
             let oldest = oldest.map(|(address, _)| address.clone());
@@ -80,36 +90,51 @@ impl StaleClients {
 
     /// Describes each address to which attached clients have kept sending.
     pub(in crate::agent) fn notes(&self, names: &Names<'_>, now: Instant) -> Vec<String> {
-        let mut by_address = BTreeMap::new();
+        let mut by_address = Reported::new();
         for (port, targets) in &self.targets {
             let Some((_, client)) = names.endpoint_behind(*port) else { continue };
             for (address, drops) in targets.iter().filter(|(_, drops)| drops.is_reported(now)) {
-                by_address.entry(address).or_insert((&drops.owner, Vec::new())).1.push(shown(client));
+                let (owners, clients) = by_address.entry(address).or_default();
+                owners.extend(drops.owners());
+                clients.push(shown(client));
             }
         }
-        let notes = by_address.into_iter().filter_map(|(address, (owner, clients))| match owner {
-            Some(owner) => describe_move(address, owner, &list(clients), names),
-            None => Some(format!(
-                "no container has {}, and packets from {} to that address were dropped",
-                address.0,
-                list(clients)
-            )),
+        let directory = Directory::of(names, &by_address);
+        let notes = by_address.into_iter().filter_map(|(address, (owners, clients))| {
+            let clients = list(clients);
+            if owners.is_empty() {
+                let (ip, _) = address;
+                return Some(format!(
+                    "no container has {ip}, and packets from {clients} to that address were dropped"
+                ));
+            }
+            owners.iter().find_map(|owner| directory.describe_move(address, owner, &clients))
         });
         notes.take(MAX_NOTES).collect()
     }
 }
 
 impl Drops {
-    fn is_reported(&self, now: Instant) -> bool {
-        self.last >= self.first + GRACE_PERIOD && now < self.last + REPORT_TIME
+    fn new(owner: Option<&Owner>, now: Instant) -> Self {
+        let since = owner.map_or(now, |owner| owner.moved);
+        Self { owner: owner.cloned(), earlier_owner: None, since, last: now }
     }
 
-    /// Whether the container returns with this change. While it was stopped, no client could know its next address.
-    fn is_outdated_by(&self, (ip, network): &Address, (before, after): EndpointChange<'_>) -> bool {
-        let Some(after) = after.filter(|after| after.network == *network) else { return false };
-        let Some(owner) = &self.owner else { return after.ips.contains(ip) };
-        let is_known = |before: &Endpoint| owner.name_of(before).is_some() && before.ips == after.ips;
-        owner.name_of(after).is_some() && !before.is_some_and(is_known)
+    fn add(&mut self, owner: Option<&Owner>, now: Instant) {
+        if owner.is_some() && owner != self.owner.as_ref() {
+            let earlier_owner =
+                if self.is_reported(now) { self.earlier_owner.take().or(self.owner.take()) } else { None };
+            *self = Self { earlier_owner, ..Self::new(owner, now) };
+        }
+        self.last = now;
+    }
+
+    fn owners(&self) -> impl Iterator<Item = &Owner> {
+        self.owner.iter().chain(&self.earlier_owner)
+    }
+
+    fn is_reported(&self, now: Instant) -> bool {
+        self.last >= self.since + GRACE_PERIOD && now < self.last + REPORT_TIME
     }
 }
 
@@ -124,19 +149,48 @@ fn unused_target(device: Ifindex, reason: DropReason, frame: &[u8], names: &Name
     names.endpoint(vni, ip).is_none().then(|| (ip, network.name.as_str().into()))
 }
 
-/// `None` if the owner is merely stopped: its clients would not reach it by name either.
-fn describe_move((ip, network): &Address, owner: &Owner, clients: &str, names: &Names<'_>) -> Option<String> {
-    let endpoints = || names.cluster.endpoints.values().filter(|endpoint| endpoint.network == *network);
-    let (name, successor) = endpoints().find_map(|endpoint| Some((owner.name_of(endpoint)?, endpoint)))?;
-    let is_in_family = |own: &&IpAddr| own.is_ipv4() == ip.is_ipv4();
-    let current = successor.ips.iter().find(is_in_family).or(successor.ips.first())?;
-    let holder = endpoints().find(|endpoint| endpoint.ips.contains(ip));
-    let fate =
-        holder.map_or_else(|| "were dropped".to_owned(), |holder| format!("now go to {}", shown(holder)));
-    Some(format!(
-        "{} has moved from {ip} to {current}, and packets from {clients} to the former address {fate}",
-        quoted(name)
-    ))
+/// The owners and the clients of each reported address.
+type Reported<'d> = BTreeMap<&'d Address, (Vec<&'d Owner>, Vec<String>)>;
+
+/// The endpoints that now have a reported address, or the name of an owner.
+#[derive(Default)]
+struct Directory<'c> {
+    by_name: BTreeMap<Name, &'c Endpoint>,
+    by_address: BTreeMap<Address, &'c Endpoint>,
+}
+
+impl<'c> Directory<'c> {
+    fn of(names: &Names<'c>, reported: &Reported<'_>) -> Self {
+        let mut directory = Self::default();
+        let owners = reported.values().flat_map(|(owners, _)| owners);
+        let wanted: BTreeSet<&Name> = owners.flat_map(|owner| &*owner.names).collect();
+        if wanted.is_empty() {
+            return directory;
+        }
+        for endpoint in names.cluster.endpoints.values() {
+            let named = Name::all_of(endpoint).filter(|name| wanted.contains(name));
+            directory.by_name.extend(named.map(|name| (name, endpoint)));
+            let held = addresses(endpoint).filter(|address| reported.contains_key(address));
+            directory.by_address.extend(held.map(|address| (address, endpoint)));
+        }
+        directory
+    }
+
+    /// `None` if the owner is merely stopped: its clients would not reach it by name either.
+    fn describe_move(&self, address: &Address, owner: &Owner, clients: &str) -> Option<String> {
+        let (ip, _) = address;
+        let (name, successor) = owner.names.iter().find_map(|name| self.by_name.get_key_value(name))?;
+        let is_in_family = |own: &&IpAddr| own.is_ipv4() == ip.is_ipv4();
+        let current = successor.ips.iter().find(is_in_family).or(successor.ips.first())?;
+        let fate = match self.by_address.get(address) {
+            Some(holder) => format!("now go to {}", shown(holder)),
+            None => "were dropped".to_owned(),
+        };
+        Some(format!(
+            "{} has moved from {ip} to {current}, and packets from {clients} to the former address {fate}",
+            quoted(&name.text)
+        ))
+    }
 }
 
 fn shown(endpoint: &Endpoint) -> String {

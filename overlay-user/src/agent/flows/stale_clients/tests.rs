@@ -97,6 +97,29 @@ fn a_client_is_reported_after_the_grace_period_and_until_it_is_quiet() {
 }
 
 #[test]
+fn one_packet_suffices_once_the_grace_period_after_the_return_is_over() {
+    for (wait, notes) in [(GRACE_PERIOD.saturating_sub(TICK), &[][..]), (GRACE_PERIOD, &[MOVED])] {
+        let mut node = Node::after_move("blue");
+        node.run("blue", &[]);
+        node.now += REPORT_TIME;
+        node.run("blue", &[("db", SECOND)]);
+        node.now += wait;
+        assert_eq!(node.send_for(Duration::ZERO), notes);
+    }
+}
+
+#[test]
+fn the_note_names_the_last_owner_that_has_moved() {
+    for (running, owner) in [("db", "\"db\""), ("cache", "\"cache\"")] {
+        let mut node = Node::after_move("blue");
+        node.send_for(GRACE_PERIOD);
+        node.run("blue", &[("db", SECOND), ("cache", FIRST)]);
+        node.run("blue", &[(running, SECOND)]);
+        assert_eq!(node.send_for(GRACE_PERIOD), [MOVED.replace("\"db\"", owner)]);
+    }
+}
+
+#[test]
 fn only_drops_after_the_containers_return_count() {
     let mut node = Node::after_move("blue");
     node.run("blue", &[]);
@@ -124,6 +147,7 @@ fn the_oldest_addresses_are_forgotten_beyond_the_limit() {
             ..node.state.cluster().expect("a cluster").endpoints[&fixture::endpoint()].clone()
         };
         node.clients.change(&[(Some(&other), None)], node.now + TICK);
+        assert!(node.clients.former.len() <= MAX_ADDRESSES);
         assert_eq!(node.send_for(GRACE_PERIOD), [note]);
     }
 }
@@ -159,7 +183,7 @@ fn a_scan_gets_no_note_and_displaces_no_reported_address() {
     for (time, scanned, notes) in
         [(TICK, MAX_TARGETS - 1, 1), (TICK, MAX_TARGETS, 0), (GRACE_PERIOD, 2 * MAX_TARGETS, 1)]
     {
-        let mut node = Node::after_move("blue");
+        let mut node = Node { clients: StaleClients::default(), ..Node::after_move("blue") };
         node.send_for(time);
         node.scan(scanned);
         node.now += GRACE_PERIOD;
