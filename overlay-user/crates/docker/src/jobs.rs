@@ -1,4 +1,5 @@
-//! The background work. Each job compares the cluster with one part of the snapshot.
+//! The background work. Each job compares the cluster with one part of the snapshot. A job may send the engine a
+//! command, but only `watch` queries the engine.
 
 mod allocated;
 mod leadership;
@@ -24,37 +25,53 @@ pub(super) use self::{
 use super::{
     agent::AgentApi,
     driver::{Driver, Scope},
-    runner::spawn,
+    runner::{Running, spawn},
     snapshot::{Part, Snapshot},
     watch,
 };
 
-pub(super) fn start(driver: &Arc<Driver<impl AgentApi>>) {
-    let Snapshot { host_events, swarm_events, node_events, host, inventory, swarm, ports } = &driver.snapshot;
+pub(super) fn start(driver: &Arc<Driver<impl AgentApi>>) -> Vec<Running> {
+    let Snapshot { host_events, host, inventory, orphans, failed_restarts, .. } = &driver.snapshot;
     let always = &Part::default();
     always.set(());
-    spawn::<watch::Events>(driver, always, None);
-    spawn::<watch::ListHost>(driver, host_events, None);
-    spawn::<watch::ListInventory>(driver, host_events, None);
-    spawn::<names::Names>(driver, host, None);
-    spawn::<lost::LostNetworks>(driver, host, Some(host_events));
-    spawn::<missed::Deletes>(driver, always, None);
-    spawn::<missed::Endpoints>(driver, host, None);
-    spawn::<missed::Ports>(driver, host, Some(host_events));
-    spawn::<restarts::Restarts>(driver, inventory, Some(host_events));
-    spawn::<report::Review>(driver, host, None);
-    spawn::<report::Report>(driver, &driver.findings, None);
-    if driver.scope() == Scope::Cluster {
-        return spawn::<projects::ListProjects>(driver, inventory, None);
-    }
-    spawn::<allocated::Allocated>(driver, &driver.allocations, None);
-    spawn::<watch::WatchEndpoints>(driver, always, None);
-    spawn::<watch::ListSwarm>(driver, swarm_events, None);
-    spawn::<services::Services>(driver, swarm, Some(swarm_events));
-    spawn::<policy_labels::Policies>(driver, swarm, Some(swarm_events));
-    spawn::<publish::Publish>(driver, ports, Some(swarm_events));
-    spawn::<mesh::Mesh>(driver, host, None);
-    spawn::<managers::Managers>(driver, node_events, None);
-    spawn::<leadership::FormerLeader>(driver, always, None);
-    spawn::<reallocate::Reallocate>(driver, host_events, None);
+    let mut running = vec![
+        spawn::<watch::Events>(driver, always, None),
+        spawn::<watch::ListHost>(driver, host_events, None),
+        spawn::<watch::ListInventory>(driver, host_events, None),
+        spawn::<watch::ListOrphans>(driver, host, Some(host_events)),
+        spawn::<watch::ListFailedRestarts>(driver, inventory, Some(host_events)),
+        spawn::<names::Names>(driver, host, None),
+        spawn::<lost::LostNetworks>(driver, host, Some(host_events)),
+        spawn::<missed::Deletes>(driver, always, None),
+        spawn::<missed::Endpoints>(driver, orphans, None),
+        spawn::<missed::Ports>(driver, orphans, Some(host_events)),
+        spawn::<restarts::Restarts>(driver, failed_restarts, Some(host_events)),
+        spawn::<report::Review>(driver, host, None),
+        spawn::<report::Report>(driver, &driver.findings, None),
+    ];
+    running.extend(match driver.scope() {
+        Scope::Cluster => vec![spawn::<projects::ListProjects>(driver, inventory, None)],
+        Scope::Swarm => start_swarm_jobs(driver, always),
+    });
+    running
+}
+
+fn start_swarm_jobs(driver: &Arc<Driver<impl AgentApi>>, always: &Part<()>) -> Vec<Running> {
+    let parts = &driver.snapshot;
+    let Snapshot { host_events, swarm_events, node_events, .. } = parts;
+    vec![
+        spawn::<watch::WatchEndpoints>(driver, always, None),
+        spawn::<watch::ListSwarm>(driver, swarm_events, None),
+        spawn::<watch::ListManagers>(driver, node_events, None),
+        spawn::<watch::CheckLeadership>(driver, always, None),
+        spawn::<watch::CheckAllocator>(driver, host_events, None),
+        spawn::<allocated::Allocated>(driver, &driver.allocations, None),
+        spawn::<services::Services>(driver, &parts.swarm, Some(swarm_events)),
+        spawn::<policy_labels::Policies>(driver, &parts.swarm, Some(swarm_events)),
+        spawn::<publish::Publish>(driver, &parts.ports, Some(swarm_events)),
+        spawn::<mesh::Mesh>(driver, &parts.host, None),
+        spawn::<managers::Managers>(driver, &parts.managers, None),
+        spawn::<leadership::FormerLeader>(driver, &parts.may_lead, None),
+        spawn::<reallocate::Reallocate>(driver, &parts.failed_allocations, Some(host_events)),
+    ]
 }

@@ -8,6 +8,7 @@ use overlay_api::types;
 use overlay_model::problem::{Problem, ProblemCode};
 use tokio::{
     sync::watch::Receiver,
+    task::AbortHandle,
     time::{Instant, sleep, timeout},
 };
 
@@ -74,14 +75,17 @@ impl<V> Turn<V> {
     }
 }
 
+/// A job's task, and the handle that stops the job.
+pub(super) type Running = (&'static str, AbortHandle);
+
 /// Runs a job on a part forever. `events` has that part listed again.
 pub(super) fn spawn<J: Job>(
     driver: &Arc<Driver<impl AgentApi>>,
     part: &Part<J::View>,
     events: Option<&Part<()>>,
-) {
+) -> Running {
     let events = events.map(|events| Part(events.0.clone())).unwrap_or_default();
-    tokio::spawn(repeat::<J>(Arc::clone(driver), Part(part.0.clone()), events));
+    (J::TASK, tokio::spawn(repeat::<J>(Arc::clone(driver), Part(part.0.clone()), events)).abort_handle())
 }
 
 async fn repeat<J: Job>(driver: Arc<Driver<impl AgentApi>>, part: Part<J::View>, events: Part<()>) {

@@ -55,9 +55,16 @@ pub(super) struct Snapshot {
     pub(super) host: Part<HostView>,
     /// All containers, also the stopped ones. There may be thousands.
     pub(super) inventory: Part<Vec<Container>>,
+    pub(super) orphans: Part<OrphansView>,
+    pub(super) failed_restarts: Part<FailedRestarts>,
     pub(super) swarm: Part<SwarmView>,
     /// Unlike `swarm`, this is set only when it changes.
     pub(super) ports: Part<PortsView>,
+    pub(super) managers: Part<ManagersView>,
+    /// Whether this host may be the swarm's leader. It is checked while the allocator holds addresses here.
+    pub(super) may_lead: Part<bool>,
+    /// This manager's node ID. It is set whenever allocations of the swarm may have failed.
+    pub(super) failed_allocations: Part<String>,
 }
 
 /// What runs on this host.
@@ -71,6 +78,34 @@ pub(super) struct HostView {
     /// All running containers, including those without an endpoint.
     pub(super) running: Vec<Arc<Container>>,
     pub(super) daemon: DaemonConfig,
+}
+
+impl HostView {
+    /// The name of the routing mesh's network.
+    pub(super) fn ingress(&self) -> Option<&String> {
+        self.networks.values().find(|network| network.mesh_vni.is_some()).map(|network| &network.name)
+    }
+}
+
+/// The driver's endpoints that the engine no longer has.
+pub(super) struct OrphansView {
+    pub(super) host: Arc<HostView>,
+    /// Since when each endpoint has had no container, by the engine's identifier.
+    pub(super) orphans: BTreeMap<String, Instant>,
+}
+
+/// The stopped containers in our networks that their restart policy has failed to start.
+pub(super) struct FailedRestarts {
+    /// The value of `Driver::outages` before the containers were inspected.
+    pub(super) outages: u64,
+    /// Each container with the engine's error.
+    pub(super) containers: Vec<(Container, String)>,
+}
+
+/// The other managers that lack this plugin.
+pub(super) struct ManagersView {
+    pub(super) plugin: String,
+    pub(super) host_names: Vec<String>,
 }
 
 /// A manager's view of the swarm.

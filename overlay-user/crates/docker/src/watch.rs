@@ -1,8 +1,10 @@
 //! Fills the snapshot from the engine's events and listings.
 
+mod leftovers;
+mod managers;
 mod swarm;
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use bollard::models::EventMessageTypeEnum as Kind;
@@ -10,11 +12,15 @@ use futures_util::StreamExt as _;
 use overlay_util::throttle::Throttle;
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::swarm::{ListSwarm, WatchEndpoints};
+pub(super) use self::{
+    leftovers::{ListFailedRestarts, ListOrphans},
+    managers::{CheckAllocator, CheckLeadership, ListManagers},
+    swarm::{ListSwarm, WatchEndpoints},
+};
 use super::{
     agent::AgentApi,
     driver::{Driver, Scope},
-    engine::{Container, DaemonConfig, builtin_vnis},
+    engine::{Container, builtin_vnis},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::HostView,
 };
@@ -36,8 +42,7 @@ impl Job for Events {
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, _: &mut Turn<()>) -> Result<Next> {
         let all = &driver.snapshot;
         let signals = [&all.host_events, &all.swarm_events, &all.node_events];
-        if let Ok(events) = driver.engine.events().await {
-            let mut events = pin!(events);
+        if let Ok(mut events) = driver.engine.events().await {
             for signal in signals {
                 signal.set(());
             }
@@ -53,6 +58,8 @@ impl Job for Events {
         }
         all.host.forget();
         all.inventory.forget();
+        all.orphans.forget();
+        all.failed_restarts.forget();
         all.swarm.forget();
         all.ports.forget();
         driver.engine.disconnect();
@@ -74,12 +81,17 @@ impl Job for ListHost {
         let (listed, last) = (Instant::now(), driver.snapshot.host.current());
         let networks = driver.engine.networks().await?;
         driver.set_builtin_vnis(builtin_vnis(&networks));
-        let daemon = last.as_ref().map_or_else(DaemonConfig::read, |last| last.daemon.clone());
+        let daemon = last.as_ref().map_or_else(|| driver.engine.daemon_config(), |last| last.daemon.clone());
         let mut view = HostView { listed, networks, containers: [].into(), running: Vec::new(), daemon };
         let running = driver.engine.containers(&[]).await?;
         driver.set_running(running.iter().flat_map(|it| it.networks.keys().cloned()).collect());
         for mut container in running {
-            if driver.read(|content| container.networks.keys().any(|id| content.endpoints.contains_key(id))) {
+            // During an update, a service may have rules while an old task is in none of our networks.
+            if container.service.is_some()
+                && container.networks.values().any(|name| Some(name) == view.ingress())
+                || driver
+                    .read(|content| container.networks.keys().any(|id| content.endpoints.contains_key(id)))
+            {
                 inspect(driver, &mut container, last.as_deref()).await;
             }
             let container = Arc::new(container);

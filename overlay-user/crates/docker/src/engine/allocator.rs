@@ -21,7 +21,7 @@ struct Task {
 impl Dockerd {
     /// Whether a network or a task is waiting for the allocator.
     pub(crate) async fn has_unallocated(&self) -> Result<bool, EngineError> {
-        let networks = self.connect().await?.list_networks(None).await?;
+        let networks = self.connect().await?.list_networks().await?;
         let tasks: Vec<Task> = self.list("tasks", "/tasks").await?;
         Ok(networks.iter().any(|network| network.driver.as_deref() == Some(""))
             || tasks.iter().any(|task| task.status.state == Some(TaskState::NEW)))
@@ -39,8 +39,8 @@ impl Dockerd {
             mode: Some(ServiceSpecMode { replicated, ..Default::default() }),
             ..Default::default()
         };
-        match docker.create_service(service, None).await {
-            Ok(_) => {}
+        match docker.create_service(service).await {
+            Ok(()) => {}
             // An interrupted attempt has left it.
             Err(DockerResponseServerError { status_code, .. }) if status_code == StatusCode::CONFLICT => {}
             Err(error) => return Err(error.into()),

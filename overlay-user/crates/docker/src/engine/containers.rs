@@ -5,10 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use bollard::{
-    models::{ContainerSummary, ContainerSummaryStateEnum},
-    query_parameters::ListContainersOptions,
-};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use overlay_model::{
     cluster::{ComposeService, LabelHash},
     projects::SHORT_ID,
@@ -69,7 +66,7 @@ pub(crate) struct Container {
     pub(crate) network_owner: Option<String>,
     /// Its labels, including those of its image.
     pub(crate) all_labels: Labels,
-    /// `None` unless it runs in one of our networks, and could be inspected.
+    /// `None` unless it runs in one of our networks or in the routing mesh, and could be inspected.
     pub(crate) settings: Option<Arc<Settings>>,
 }
 
@@ -85,10 +82,7 @@ pub(crate) enum AllowIps {
 impl Dockerd {
     /// The containers in these states; without any, those that run.
     pub(crate) async fn containers(&self, states: &[&str]) -> Result<Vec<Container>, EngineError> {
-        let filters = [("status".to_owned(), states.iter().map(|state| (*state).to_owned()).collect())];
-        let options =
-            ListContainersOptions { all: true, filters: Some(filters.into()), ..Default::default() };
-        let listed = self.connect().await?.list_containers((!states.is_empty()).then_some(options)).await?;
+        let listed = self.connect().await?.list_containers(states).await?;
         Ok(listed.into_iter().map(Container::of).collect())
     }
 
@@ -104,18 +98,18 @@ impl Dockerd {
     }
 
     pub(crate) async fn start(&self, container: &Container) -> Result<(), EngineError> {
-        Ok(self.connect().await?.start_container(&container.id, None).await?)
+        Ok(self.connect().await?.start_container(&container.id).await?)
     }
 
     /// The name of the container with this ID or prefix of one.
     pub(crate) async fn container_name(&self, id: &str) -> Result<Option<String>, EngineError> {
-        let container = self.connect().await?.inspect_container(id, None).await?;
+        let container = self.connect().await?.inspect_container(id).await?;
         Ok(container.name.map(|name| name.trim_start_matches('/').to_owned()))
     }
 
     /// The MAC and IP addresses of the running containers.
     pub(crate) async fn addresses(&self) -> Result<BTreeSet<(String, String)>, EngineError> {
-        let containers = self.connect().await?.list_containers(None).await?;
+        let containers = self.connect().await?.list_containers(&[]).await?;
         let networks = containers.into_iter().filter_map(|container| container.network_settings?.networks);
         let pairs = networks.flatten().flat_map(|(_, network)| {
             let mac = network.mac_address.unwrap_or_default();

@@ -26,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) extra_hosts: Vec<String>,
     /// Whether `--sysctl` makes it a router.
     pub(crate) forwards: bool,
+    /// The path of its network namespace.
+    pub(crate) netns: Option<PathBuf>,
     /// By the engine's identifiers of its endpoints.
     pub(crate) attachments: BTreeMap<String, Attachment>,
 }
@@ -35,6 +37,7 @@ pub(crate) struct Settings {
 pub(crate) struct Attachment {
     /// The names that Docker's DNS has for it besides its container's: aliases, the short ID and the hostname.
     pub(crate) aliases: Vec<String>,
+    pub(crate) mac: Option<MacAddr>,
     pub(crate) link_local_ips: Vec<String>,
     /// Its priority for the default route.
     pub(crate) priority: i64,
@@ -43,7 +46,7 @@ pub(crate) struct Attachment {
 
 impl Dockerd {
     async fn inspect(&self, container: &Container) -> Result<ContainerInspectResponse, EngineError> {
-        Ok(self.connect().await?.inspect_container(&container.id, None).await?)
+        Ok(self.connect().await?.inspect_container(&container.id).await?)
     }
 
     pub(crate) async fn settings(&self, container: &Container) -> Result<Settings, EngineError> {
@@ -60,6 +63,7 @@ impl Dockerd {
             }
             let attachment = Attachment {
                 aliases,
+                mac: own.mac_address.and_then(|mac| mac.parse().ok()),
                 link_local_ips: own.ipam_config.and_then(|ipam| ipam.link_local_ips).unwrap_or_default(),
                 priority: own.gw_priority.unwrap_or_default(),
                 options: own.driver_opts.into_iter().flatten().collect(),
@@ -69,7 +73,9 @@ impl Dockerd {
         // The file also has what the container inherits from the host. Without `ndots`, Docker writes 0 there.
         let file = found.resolv_conf_path.and_then(|path| fs::read(path).ok()).unwrap_or_default();
         let (resolv_conf, _ignored_lines) = resolv_conf::Config::parse_with_errors(&file);
+        let pid = found.state.and_then(|state| state.pid).filter(|pid| *pid != 0);
         Ok(Settings {
+            netns: pid.map(|pid| format!("/proc/{pid}/ns/net").into()),
             has_ndots: !file.is_empty() && resolv_conf.ndots > 0
                 || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),
             domains: resolv_conf.get_search().cloned().unwrap_or_default(),
@@ -98,20 +104,6 @@ impl Dockerd {
             None | Some(RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => None,
             Some(_) => found.state.and_then(|state| state.error).filter(|error| !error.is_empty()),
         })
-    }
-
-    /// A container's network namespace and the MAC address of its endpoint; `None` if it has exited.
-    pub(crate) async fn interface(
-        &self,
-        container: &Container,
-        endpoint: &str,
-    ) -> Result<Option<(PathBuf, MacAddr)>, EngineError> {
-        let found = self.inspect(container).await?;
-        let pid = found.state.and_then(|state| state.pid).filter(|pid| *pid != 0);
-        let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
-        let own = networks.into_values().find(|network| network.endpoint_id.as_deref() == Some(endpoint));
-        let mac = own.and_then(|network| network.mac_address?.parse().ok());
-        Ok(pid.map(|pid| format!("/proc/{pid}/ns/net").into()).zip(mac))
     }
 }
 

@@ -19,7 +19,7 @@ impl Dockerd {
     ) -> Result<Vec<&'c Container>, EngineError> {
         let docker = &self.connect().await?;
         let inspect = |container: &'c Container| async move {
-            let _removed_meanwhile = docker.inspect_container(&container.id, None).await;
+            let _removed_meanwhile = docker.inspect_container(&container.id).await;
             container
         };
         let mut inspections: FuturesUnordered<_> = candidates.iter().copied().map(inspect).collect();
@@ -28,7 +28,7 @@ impl Dockerd {
             let patience = if locked.len() > 1 { PATIENCE } else { Duration::ZERO };
             let later_request = async {
                 sleep(patience).await;
-                docker.list_containers(None).await
+                docker.list_containers(&[]).await
             };
             tokio::select! {
                 biased;

@@ -1,6 +1,9 @@
 //! The engine's networks.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use bollard::models::Network;
 use ipnet::IpNet;
@@ -76,13 +79,13 @@ pub(crate) fn gateway_rank(priority: i64, has_ipv6: bool, name: impl Ord) -> imp
 
 impl Dockerd {
     pub(crate) async fn networks(&self) -> Result<Networks, EngineError> {
-        let networks = self.connect().await?.list_networks(None).await?;
+        let networks = self.connect().await?.list_networks().await?;
         Ok(networks.into_iter().filter_map(|network| Some((network.id.clone()?, network.into()))).collect())
     }
 
-    /// Whether a network has an endpoint, even if no running container has it.
-    pub(crate) async fn has_endpoint(&self, network: &str, endpoint: &str) -> Result<bool, EngineError> {
-        let network = self.connect().await?.inspect_network(network, None).await?;
-        Ok(network.containers.iter().flatten().any(|(_, it)| it.endpoint_id.as_deref() == Some(endpoint)))
+    /// The identifiers of a network's endpoints, including those without a running container.
+    pub(crate) async fn endpoints(&self, network: &str) -> Result<BTreeSet<String>, EngineError> {
+        let network = self.connect().await?.inspect_network(network).await?;
+        Ok(network.containers.into_iter().flatten().filter_map(|(_, it)| it.endpoint_id).collect())
     }
 }

@@ -84,7 +84,7 @@ impl Dockerd {
 
     /// The nodes that are up, except this one, whose description may lag by 20 s like any other.
     async fn other_nodes(&self, own_id: &str) -> Result<Vec<Node>, EngineError> {
-        let mut nodes = self.connect().await?.list_nodes(None).await?;
+        let mut nodes = self.connect().await?.list_nodes().await?;
         nodes.retain(|node| {
             let is_up = node.status.as_ref().and_then(|status| status.state) == Some(NodeState::READY);
             is_up && node.id.as_deref() != Some(own_id)

@@ -8,31 +8,28 @@ use overlay_util::words::quoted;
 use crate::{
     agent::AgentApi,
     driver::Driver,
-    runner::{Job, Next, RESYNC_INTERVAL, RETRY_INTERVAL, Turn},
+    runner::{Job, Next, Turn},
+    snapshot::ManagersView,
 };
 
 #[derive(Default)]
 pub(super) struct Managers;
 
 impl Job for Managers {
-    const TASK: &str = "list the swarm's managers";
-    type View = ();
+    const TASK: &str = "report the managers without the plugin";
+    type View = ManagersView;
 
-    async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<()>) -> Result<Next> {
-        let Some(own) = driver.engine.manager() else {
-            turn.report(None::<Problem>);
-            return Ok(Next::After(RETRY_INTERVAL));
-        };
-        let plugin = driver.engine.plugin_name().await?;
-        let note = |host: String| {
+    async fn run<A: AgentApi>(&mut self, _: &Driver<A>, turn: &mut Turn<ManagersView>) -> Result<Next> {
+        let ManagersView { plugin, host_names } = &*turn.view;
+        let note = |host: &String| {
             let message = format!(
                 "swarm manager {} does not have the plugin {plugin}; if it becomes the leader, no new task starts on the \
              plugin's networks",
-                quoted(&host)
+                quoted(host)
             );
             Problem::new(ProblemCode::ManagerWithoutPlugin, message)
         };
-        turn.report(driver.engine.managers_without(&plugin, &own.node_id).await?.into_iter().map(note));
-        Ok(Next::After(2 * RESYNC_INTERVAL))
+        turn.report(host_names.iter().map(note).collect::<Vec<_>>());
+        Ok(Next::OnChange)
     }
 }

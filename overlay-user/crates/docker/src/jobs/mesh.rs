@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use overlay_host::{netlink::container::Container, netns};
 use overlay_model::{
     cluster::ServiceId,
@@ -19,7 +19,7 @@ use overlay_util::words::quoted;
 use crate::{
     agent::AgentApi,
     driver::Driver,
-    engine::{Container as Task, Dockerd},
+    engine::Container as Task,
     runner::{Job, Next, Turn},
     snapshot::HostView,
 };
@@ -40,15 +40,14 @@ impl Job for Mesh {
             turn.report(None::<Problem>);
             return Ok(Next::OnChange);
         }
-        let (ports, HostView { networks, containers, .. }) = (driver.agent().published().await?, &*turn.view);
+        let ports = driver.agent().published().await?;
+        let containers = &turn.view.containers;
         let names = |only_restricted: bool| -> BTreeSet<String> {
             let ports =
                 ports.iter().filter(|port| port.mesh_vni.is_some() && (port.restricted || !only_restricted));
             ports.filter_map(|port| Some(port.service.parse::<ServiceId>().ok()?.name().to_owned())).collect()
         };
         let (served, restricted, mut problems) = (names(false), names(true), Vec::new());
-        let ingress =
-            networks.values().find(|network| network.mesh_vni.is_some()).map(|network| &network.name);
         self.0.retain(|endpoint, _| containers.contains_key(endpoint));
         for (endpoint, task) in containers {
             let Some(service) = &task.service else { continue };
@@ -56,8 +55,8 @@ impl Job for Mesh {
             // An earlier run of the plugin may have left the interface down.
             let is_stale =
                 self.0.get(endpoint).map_or_else(|| served.contains(service), |was_up| *was_up != is_up);
-            if is_stale && task.networks.get(endpoint) == ingress {
-                match set_interface(&driver.engine, task, endpoint, is_up).await {
+            if is_stale && task.networks.get(endpoint) == turn.view.ingress() {
+                match set_interface(task, endpoint, is_up).await {
                     Ok(()) => _ = self.0.insert(endpoint.clone(), is_up),
                     Err(error) => problems.push(problem(task, is_up, &error)),
                 }
@@ -68,10 +67,15 @@ impl Job for Mesh {
     }
 }
 
-async fn set_interface(engine: &Dockerd, task: &Task, endpoint: &str, is_up: bool) -> Result<()> {
-    let Some((namespace, mac)) = engine.interface(task, endpoint).await? else { return Ok(()) };
+async fn set_interface(task: &Task, endpoint: &str, is_up: bool) -> Result<()> {
+    let settings = task.settings.as_ref().context("Docker cannot inspect it")?;
+    // A task that has exited has no namespace.
+    let namespace = settings.netns.as_ref().filter(|path| !matches!(path.try_exists(), Ok(false)));
+    let Some((namespace, mac)) = namespace.zip(task.attachment(endpoint).and_then(|it| it.mac)) else {
+        return Ok(());
+    };
     tracing::debug!(task = task.name, is_up, "setting the interface of a task in the routing mesh");
-    Ok(Container::connect(&netns::open(&namespace)?)?.set_up(mac, is_up).await?)
+    Ok(Container::connect(&netns::open(namespace)?)?.set_up(mac, is_up).await?)
 }
 
 fn problem(task: &Task, is_up: bool, error: &anyhow::Error) -> Problem {

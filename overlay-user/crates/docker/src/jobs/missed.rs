@@ -17,8 +17,8 @@ use crate::{
     driver::Driver,
     engine::{Container, Networks},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
-    snapshot::HostView,
-    store::{Content, Endpoint},
+    snapshot::{HostView, OrphansView},
+    store::Content,
     unenforced::primary_endpoint,
     wire::{Connectivity, EndpointRequest},
 };
@@ -40,26 +40,19 @@ impl Job for Deletes {
     }
 }
 
-/// Deletes the endpoints that the engine no longer has. It keeps the time since which each has had no container.
+/// Deletes the endpoints that the engine no longer has.
 #[derive(Default)]
-pub(super) struct Endpoints(BTreeMap<String, Instant>);
+pub(super) struct Endpoints;
 
 impl Job for Endpoints {
     const TASK: &str = "delete the endpoints of removed containers";
-    type View = HostView;
+    type View = OrphansView;
 
-    async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<HostView>) -> Result<Next> {
-        let (listed, unused) = (turn.view.listed, unused(driver, &turn.view));
-        self.0.retain(|id, _| unused.contains_key(id));
-        for (id, endpoint) in unused {
-            let since = *self.0.entry(id.clone()).or_insert_with(Instant::now);
-            if listed > since + RESYNC_INTERVAL && !driver.engine.has_endpoint(&endpoint.network, &id).await?
-            {
-                tracing::info!(endpoint = endpoint.id, "Docker no longer has the endpoint");
-                driver
-                    .delete_endpoint(EndpointRequest { network_id: endpoint.network, endpoint_id: id })
-                    .await?;
-            }
+    async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<OrphansView>) -> Result<Next> {
+        let OrphansView { host, orphans } = &*turn.view;
+        for (id, _) in orphans.iter().filter(|(_, since)| host.listed > **since + RESYNC_INTERVAL) {
+            tracing::info!(endpoint = id, "Docker no longer has the endpoint");
+            driver.delete_endpoint(EndpointRequest { endpoint_id: id.clone(), ..Default::default() }).await?;
         }
         Ok(Next::OnChange)
     }
@@ -76,11 +69,11 @@ pub(super) struct Ports {
 
 impl Job for Ports {
     const TASK: &str = "verify the containers' ports";
-    type View = HostView;
+    type View = OrphansView;
 
-    async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<HostView>) -> Result<Next> {
+    async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<OrphansView>) -> Result<Next> {
         let (HostView { listed, networks, containers, .. }, stored) =
-            (&*turn.view, driver.read(Content::clone));
+            (&*turn.view.host, driver.read(Content::clone));
         let is_due =
             |id: &String| containers.get(id).is_some_and(|it| serves_ports(id, it, &stored, networks));
         self.verified.retain(is_due);
@@ -112,26 +105,15 @@ impl Job for Ports {
     }
 }
 
-/// The endpoints without a running container. A network that is not listed may be another engine's.
-fn unused(driver: &Driver<impl AgentApi>, view: &HostView) -> BTreeMap<String, Endpoint> {
-    let mut unused = driver.read(|content| content.endpoints.clone());
-    unused.retain(|id, endpoint| {
-        !view.containers.contains_key(id) && view.networks.contains_key(&endpoint.network)
-    });
-    unused
-}
-
 /// Publishes ports that an endpoint may still have whose removal was missed too.
 async fn publish(
     driver: &Driver<impl AgentApi>,
-    view: &HostView,
+    view: &OrphansView,
     id: &str,
     ports: Vec<PortPublish>,
 ) -> Result<()> {
-    for (endpoint_id, endpoint) in unused(driver, view) {
-        if !driver.engine.has_endpoint(&endpoint.network, &endpoint_id).await? {
-            driver.unpublish(Connectivity { endpoint_id, ..Connectivity::default() }).await?;
-        }
+    for endpoint_id in view.orphans.keys().cloned() {
+        driver.unpublish(Connectivity { endpoint_id, ..Connectivity::default() }).await?;
     }
     Ok(driver.publish_ports(id, ports).await?)
 }

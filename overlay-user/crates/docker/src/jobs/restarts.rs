@@ -1,6 +1,6 @@
 //! Starts the containers whose restart has failed during an outage of the agent or the driver. The engine tries only once.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use anyhow::Result;
 use overlay_model::problem::{Problem, ProblemCode};
@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use crate::{
     agent::AgentApi,
     driver::Driver,
-    engine::Container,
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
+    snapshot::FailedRestarts,
 };
 
 #[derive(Default)]
@@ -20,55 +20,39 @@ pub(super) struct Restarts {
     outages: Option<u64>,
     /// When the last of them has ended. No event follows a failed restart, so only a later list may show it.
     ended: Option<Instant>,
-    /// The stopped containers by ID, each with the error of its restart.
-    stopped: BTreeMap<String, Option<String>>,
+    /// The IDs of the containers that the driver has tried to start since then.
+    tried: BTreeSet<String>,
 }
 
 impl Job for Restarts {
     const TASK: &str = "restart the containers that an outage has stopped";
-    type View = Vec<Container>;
+    type View = FailedRestarts;
 
     async fn run<A: AgentApi>(
         &mut self,
         driver: &Driver<A>,
-        turn: &mut Turn<Vec<Container>>,
+        turn: &mut Turn<FailedRestarts>,
     ) -> Result<Next> {
-        let Some(host) = driver.snapshot.host.current() else { return Ok(Next::Retry) };
-        let (outages, mut ours) = (Some(driver.outages()), host.networks.clone());
+        let outages = Some(turn.view.outages);
         if self.outages != outages {
             driver.agent().nodes().await?;
-            *self = Self { outages, ended: Some(Instant::now()), stopped: BTreeMap::new() };
+            *self = Self { outages, ended: Some(Instant::now()), tried: BTreeSet::new() };
         }
         let is_recent = self.ended.is_some_and(|ended| ended.elapsed() < 2 * RESYNC_INTERVAL);
-        driver.read(|content| ours.retain(|id, _| content.networks.contains_key(id)));
-        let (mut stopped, mut problems) = (BTreeMap::new(), Vec::new());
-        for container in turn.view.as_slice() {
-            let is_ours = ours.iter().any(|(id, network)| container.is_in(id, &network.name));
-            if !container.has_exited || container.service.is_some() || !is_ours {
+        let mut problems = Vec::new();
+        for (container, error) in &turn.view.containers {
+            if is_recent
+                && !self.tried.contains(&container.id)
+                && driver.engine.start(container).await.is_ok()
+            {
+                tracing::info!(container = container.name, "started a container whose restart had failed");
                 continue;
             }
-            let error = match self.stopped.get(&container.id) {
-                Some(known) => known.clone(),
-                None => driver.engine.restart_error(container).await?,
-            };
-            if let Some(error) = &error {
-                if is_recent
-                    && !self.stopped.contains_key(&container.id)
-                    && driver.engine.start(container).await.is_ok()
-                {
-                    tracing::info!(
-                        container = container.name,
-                        "started a container whose restart had failed"
-                    );
-                    continue;
-                }
-                let message =
-                    format!("Docker does not restart container {}: {error}", quoted(&container.name));
-                problems.push(Problem::new(ProblemCode::ContainerStopped, message));
-            }
-            stopped.insert(container.id.clone(), error);
+            self.tried.insert(container.id.clone());
+            let message = format!("Docker does not restart container {}: {error}", quoted(&container.name));
+            problems.push(Problem::new(ProblemCode::ContainerStopped, message));
         }
-        self.stopped = stopped;
+        self.tried.retain(|id| turn.view.containers.iter().any(|(container, _)| container.id == *id));
         turn.report(problems);
         Ok(Next::OnChange)
     }
