@@ -4,6 +4,7 @@ mod addresses;
 mod application;
 mod bridge;
 mod manual;
+mod notes;
 mod outages;
 mod podman;
 mod readme;

@@ -78,6 +78,7 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
         wait_reported(engine, "problems", &[])?;
         wait_reported(engine, "notes", &[])?;
     }
+    discovery(manager).context("discovery")?;
     ingress_rules(&lab, &web, &far).context("ingress rules")?;
     manager.docker(&["plugin", "disable", "--force", &lab.driver])?;
     wait_published(&lab, 8080).context("without the plugin")?;
@@ -91,6 +92,12 @@ fn the_ports_of_a_stack_keep_the_clients_address() -> Result<()> {
         ensure!(!rules.contains("ov-"), "{rules}");
         Ok(())
     })
+}
+
+fn discovery(manager: &Engine) -> Result<()> {
+    manager.docker(&["run", "--detach", "--name", "prometheus", BUSYBOX, "sleep", "1000000"])?;
+    wait_reported(manager, "notes", &["cannot discover the `mode=host` ports"])?;
+    manager.docker(&["rm", "--force", "prometheus"]).map(drop)
 }
 
 fn every_kind_of_port(lab: &DockerLab) -> Result<()> {

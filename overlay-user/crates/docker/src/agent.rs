@@ -9,9 +9,9 @@ use ipnet::IpNet;
 use overlay_api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
-        EndpointAdd, EndpointInfo, EndpointLabels, LabelledEndpoint, Lease, Leased, NetworkHold, NetworkInfo,
-        NetworkLabel, NewNetwork, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish, PublishedCreate,
-        PublishedInfo, ServiceInfo, ServicePut,
+        EndpointAdd, EndpointInfo, EndpointLabels, FlowList, LabelledEndpoint, Lease, Leased, NetworkHold,
+        NetworkInfo, NetworkLabel, NewNetwork, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish,
+        PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
 };
 use tokio::time::{Instant, sleep};
@@ -48,6 +48,8 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     fn nodes(&self) -> impl Future<Output = Result<Vec<NodeInfo>, AgentError>> + Send;
     /// All endpoints.
     fn endpoints(&self) -> impl Future<Output = Result<Vec<EndpointInfo>, AgentError>> + Send;
+    /// This node's flows that were seen after a cursor.
+    fn flows(&self, after: u64) -> impl Future<Output = Result<FlowList, AgentError>> + Send;
     /// Leases an address from a network's subnet for an endpoint that will be created.
     fn lease(
         &self,
@@ -230,6 +232,10 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
         self.call_once(|client| async move { client.get("/v1/endpoints").await }).await
     }
 
+    async fn flows(&self, after: u64) -> Result<FlowList, AgentError> {
+        self.call_once(|client| async move { client.get(&format!("/v1/flows?after={after}")).await }).await
+    }
+
     async fn lease(
         &self,
         network: &str,
@@ -247,8 +253,18 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
     }
 
     async fn create_network(&self, create: &NewNetwork) -> Result<NetworkInfo, AgentError> {
-        self.call(|client| async move { client.post("/v1/networks", create, &[], BLOCKING_TIMEOUT).await })
-            .await
+        let post = |path: &'static str| {
+            self.call(move |client| async move { client.post(path, create, &[], BLOCKING_TIMEOUT).await })
+        };
+        // Docker turns IPv6 forwarding on only for its own networks.
+        if create.publish && create.gateways.iter().any(|ip| ip.contains(':')) {
+            match post("/v1/networks?forwarding=true").await {
+                // A cluster with a node before 0.4.0 needs hosts that forward already.
+                Err(AgentError::Refused(_)) => {}
+                result => return result,
+            }
+        }
+        post("/v1/networks").await
     }
 
     async fn delete_network(&self, name: &str) -> Result<(), AgentError> {

@@ -4,6 +4,7 @@
 //! since the engine does not repeat them.
 
 mod allocation;
+mod conflicts;
 mod endpoint;
 mod engine_state;
 mod guard;

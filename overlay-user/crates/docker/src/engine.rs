@@ -2,6 +2,7 @@
 
 mod allocator;
 pub(super) mod api;
+mod checkpoints;
 mod containers;
 mod daemon;
 mod inspect;

@@ -303,7 +303,7 @@ impl<A: AgentApi> Driver<A> {
         }
     }
 
-    async fn leased_address(&self, id: &PoolId, container: Option<&str>) -> Result<IpAddr, DriverError> {
+    async fn leased_address(&self, id: &PoolId, mut container: Option<&str>) -> Result<IpAddr, DriverError> {
         let pool = id.range.unwrap_or(id.pool);
         let name = match id.owner.as_str() {
             "" => self.network_with(id.pool).await?,
@@ -311,10 +311,12 @@ impl<A: AgentApi> Driver<A> {
         };
         loop {
             // A skipped address is not leased again for a while.
-            let ip = self.agent().lease(&name, pool, container).await.map_err(driver_error)?;
+            let ip = self.agent().lease(&name, pool, container.take()).await.map_err(driver_error)?;
             let is_auxiliary =
                 |network: &Network| network.create.name == name && network.auxiliary.contains(&ip);
-            if !self.read(|content| content.networks.values().any(is_auxiliary)) {
+            if !self.read(|content| content.networks.values().any(is_auxiliary))
+                && !self.is_mac_kept(&name, ip)
+            {
                 return Ok(ip);
             }
         }

@@ -40,7 +40,7 @@ pub(super) fn start(driver: &Arc<Driver<impl AgentApi>>) -> Vec<Running> {
         spawn::<watch::ListInventory>(driver, host_events, None),
         spawn::<watch::ListOrphans>(driver, host, Some(host_events)),
         spawn::<watch::ListFailedRestarts>(driver, inventory, Some(host_events)),
-        spawn::<names::Names>(driver, host, None),
+        spawn::<names::Names>(driver, &driver.snapshot.identifiable, None),
         spawn::<lost::LostNetworks>(driver, host, Some(host_events)),
         spawn::<missed::Deletes>(driver, always, None),
         spawn::<missed::Endpoints>(driver, orphans, None),
@@ -50,7 +50,10 @@ pub(super) fn start(driver: &Arc<Driver<impl AgentApi>>) -> Vec<Running> {
         spawn::<report::Report>(driver, &driver.findings, None),
     ];
     running.extend(match driver.scope() {
-        Scope::Cluster => vec![spawn::<projects::ListProjects>(driver, inventory, None)],
+        Scope::Cluster => vec![
+            spawn::<watch::ListBooting>(driver, &driver.snapshot.unlisted, None),
+            spawn::<projects::ListProjects>(driver, inventory, None),
+        ],
         Scope::Swarm => start_swarm_jobs(driver, always),
     });
     running

@@ -6,6 +6,7 @@
 //!
 //! Those requests do not tell everything, and some never arrive. So `watch` fills a `snapshot` of the engine, and the
 //! `jobs` compare the cluster with it. `runner` repeats both, and reports what keeps failing.
+//! `driver/tests/histories.rs` runs all of that against a fake Docker engine.
 //!
 //! `engine/updates.rs` remembers what running tasks still use after an update or a removal. In a network with policies,
 //! `gossip/src/membership/machine/starting.rs` isolates a task until its service's record has arrived.

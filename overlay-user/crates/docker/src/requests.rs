@@ -1,7 +1,9 @@
 //! Whatever Docker is asked for is honoured, refused or reported. `table` says which, and this finds what to report. Pure.
 
 mod containers;
+mod discovery;
 mod labels;
+mod projects;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -10,11 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::types::{EndpointInfo, NetworkInfo};
 use overlay_model::problem::{Problem, ProblemCode};
-use overlay_util::words::{list, quoted};
+use overlay_util::words::quoted;
 use serde_json::Value;
 
 use self::table::{DAEMON, DOCKERS, NETWORK, Row, Treatment};
-pub(super) use self::table::{HOST_BINDING, ICC, INTERFACE_PREFIX};
+pub(super) use self::{
+    containers::is_unlabelled_router,
+    table::{HOST_BINDING, ICC, INTERFACE_PREFIX},
+};
 use super::{
     driver::Scope,
     engine::NetworkSpec,
@@ -81,6 +86,8 @@ pub(super) struct Reviewed<'r> {
     pub(super) stored: &'r Content,
     pub(super) ours: &'r [NetworkInfo],
     pub(super) scope: Scope,
+    /// The cluster's IDs of the endpoints whose packets anti-spoofing has recently dropped.
+    pub(super) spoofing: BTreeSet<&'r String>,
 }
 
 impl Reviewed<'_> {
@@ -88,17 +95,7 @@ impl Reviewed<'_> {
         self.stored.networks.iter().filter_map(|(id, stored)| Some((self.view.networks.get(id)?, stored)))
     }
 
-    /// The networks of Compose projects that do not name their cluster network.
-    pub(super) fn by_subnet(&self) -> impl Iterator<Item = (&NetworkSpec, &Network)> {
-        self.networks().filter(|(spec, _)| {
-            self.scope == Scope::Cluster
-                && spec.project.is_some()
-                && spec.options.network.is_none()
-                && !spec.ipam_options.contains_key("network")
-        })
-    }
-
-    /// `endpoints` are those of the cluster, if there is such a network.
+    /// `endpoints` are those of the cluster, if a Compose project has created a network.
     pub(super) fn findings(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
         let mut all = self.of_containers();
         all.extend(self.misplaced_labels());
@@ -108,10 +105,7 @@ impl Reviewed<'_> {
         if self.networks().any(|(_, stored)| stored.create.egress) {
             all.extend(ignored(DAEMON, "dockerd", &self.view.daemon.values));
         }
-        for (spec, stored) in self.by_subnet() {
-            let has_twin = self.networks().filter(|(_, it)| it.create.name == stored.create.name).count() > 1;
-            all.extend(shared(spec, stored, has_twin, endpoints));
-        }
+        all.extend(self.of_projects().filter_map(|(spec, stored)| self.shared(spec, stored, endpoints)));
         all
     }
 
@@ -174,29 +168,4 @@ fn outdated(spec: &NetworkSpec, existing: &NetworkInfo) -> Option<Problem> {
     );
     let fix = format!("to apply them, run: overlay network update {} {flags}", existing.name);
     (!flags.is_empty()).then(|| Problem::new(code, message).with_fix(fix))
-}
-
-fn shared(
-    spec: &NetworkSpec,
-    stored: &Network,
-    has_twin: bool,
-    endpoints: &[EndpointInfo],
-) -> Option<Problem> {
-    // Another local project may use this Docker network as an external one.
-    let is_invited = |it: &EndpointInfo| it.local && !has_twin;
-    let members = endpoints.iter().filter(|it| it.network == stored.create.name && !is_invited(it));
-    let projects: BTreeSet<&str> = members
-        .filter_map(|it| Some(it.service.as_ref()?.split_once('/')?.0))
-        .chain(spec.project.as_deref())
-        .collect();
-    let message = format!(
-        "the Compose projects {} reach each other, because they have the subnet {}",
-        list(&projects),
-        list(&stored.create.subnets)
-    );
-    let fix = format!(
-        "give each its own subnet; if that is intended, add `network: {}` to `driver_opts`",
-        stored.create.name
-    );
-    (projects.len() > 1).then(|| Problem::new(ProblemCode::NetworkShared, message).with_fix(fix))
 }

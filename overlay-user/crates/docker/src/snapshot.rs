@@ -1,7 +1,7 @@
 //! What the engine has, as last listed. Each part is listed and used on its own, so that a slow one delays no other.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -53,6 +53,10 @@ pub(super) struct Snapshot {
     pub(super) swarm_events: Part<()>,
     pub(super) node_events: Part<()>,
     pub(super) host: Part<HostView>,
+    /// The same as `host`. While the engine boots, it has only the containers of the `unlisted` endpoints.
+    pub(super) identifiable: Part<HostView>,
+    /// The endpoints that the engine has created since it last served its API.
+    pub(super) unlisted: Part<BTreeSet<String>>,
     /// All containers, also the stopped ones. There may be thousands.
     pub(super) inventory: Part<Vec<Container>>,
     pub(super) orphans: Part<OrphansView>,
@@ -67,8 +71,23 @@ pub(super) struct Snapshot {
     pub(super) failed_allocations: Part<String>,
 }
 
+impl Snapshot {
+    /// Has the container of a new endpoint listed.
+    pub(super) fn expect_container(&self, endpoint: &str) {
+        self.host_events.touch();
+        if self.host.current().is_none() {
+            self.unlisted.0.send_modify(|listing| match listing {
+                Listing::Current(all) => _ = Arc::make_mut(all).insert(endpoint.to_owned()),
+                Listing::Unknown | Listing::NoManager => {
+                    *listing = Listing::Current(Arc::new([endpoint.to_owned()].into()));
+                }
+            });
+        }
+    }
+}
+
 /// What runs on this host.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct HostView {
     /// When the listing began.
     pub(super) listed: Instant,
@@ -81,6 +100,16 @@ pub(super) struct HostView {
 }
 
 impl HostView {
+    pub(super) fn new(listed: Instant, networks: Networks, daemon: DaemonConfig) -> Self {
+        Self { listed, networks, containers: HashMap::new(), running: Vec::new(), daemon }
+    }
+
+    pub(super) fn add(&mut self, container: Container) {
+        let container = Arc::new(container);
+        self.containers.extend(container.networks.keys().map(|id| (id.clone(), Arc::clone(&container))));
+        self.running.push(container);
+    }
+
     /// The name of the routing mesh's network.
     pub(super) fn ingress(&self) -> Option<&String> {
         self.networks.values().find(|network| network.mesh_vni.is_some()).map(|network| &network.name)

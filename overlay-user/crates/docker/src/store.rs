@@ -72,6 +72,13 @@ pub(super) struct Endpoint {
     pub(super) device: String,
 }
 
+impl Endpoint {
+    /// Whether it belongs to the cluster's network with this name.
+    pub(super) fn is_in(&self, network: &str) -> bool {
+        self.id.split_once('.').is_some_and(|(name, _)| name == network)
+    }
+}
+
 /// An object to delete as soon as possible.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

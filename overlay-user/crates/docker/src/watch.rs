@@ -1,5 +1,6 @@
 //! Fills the snapshot from the engine's events and listings.
 
+mod booting;
 mod leftovers;
 mod managers;
 mod swarm;
@@ -13,6 +14,7 @@ use overlay_util::throttle::Throttle;
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::{
+    booting::ListBooting,
     leftovers::{ListFailedRestarts, ListOrphans},
     managers::{CheckAllocator, CheckLeadership, ListManagers},
     swarm::{ListSwarm, WatchEndpoints},
@@ -56,6 +58,9 @@ impl Job for Events {
         for signal in signals {
             signal.forget();
         }
+        if all.host.current().is_some() {
+            all.identifiable.forget();
+        }
         all.host.forget();
         all.inventory.forget();
         all.orphans.forget();
@@ -82,7 +87,7 @@ impl Job for ListHost {
         let networks = driver.engine.networks().await?;
         driver.set_builtin_vnis(builtin_vnis(&networks));
         let daemon = last.as_ref().map_or_else(|| driver.engine.daemon_config(), |last| last.daemon.clone());
-        let mut view = HostView { listed, networks, containers: [].into(), running: Vec::new(), daemon };
+        let mut view = HostView::new(listed, networks, daemon);
         let running = driver.engine.containers(&[]).await?;
         driver.set_running(running.iter().flat_map(|it| it.networks.keys().cloned()).collect());
         for mut container in running {
@@ -94,14 +99,14 @@ impl Job for ListHost {
             {
                 inspect(driver, &mut container, last.as_deref()).await;
             }
-            let container = Arc::new(container);
-            view.containers.extend(container.networks.keys().map(|id| (id.clone(), Arc::clone(&container))));
-            view.running.push(container);
+            view.add(container);
         }
         let is_complete = driver.read(|content| {
             content.endpoints.keys().filter_map(|id| view.containers.get(id)).all(|it| it.settings.is_some())
         });
-        driver.snapshot.host.set(view);
+        driver.snapshot.host.set(view.clone());
+        driver.snapshot.identifiable.set(view);
+        driver.snapshot.unlisted.forget();
         driver.findings.set(());
         if driver.scope() == Scope::Swarm {
             sleep(LISTINGS.min).await;

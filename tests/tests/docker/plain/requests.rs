@@ -21,6 +21,8 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
             ("sidecar", sidecar),
             ("docker_user", docker_user),
             ("ipv6_clients", ipv6_clients),
+            ("dual_stack", dual_stack),
+            ("kept_mac", kept_mac),
             ("port_ranges", port_ranges),
             ("replicas", replicas),
             ("mtu", mtu),
@@ -171,6 +173,43 @@ fn ipv6_clients(site: &ComposeLab) -> Result<()> {
     site.reports(0, "refuse IPv6 clients").and(site.sh(0, "ip address del 2001:db8::1/64 dev eth0").map(drop))
 }
 
+fn dual_stack(site: &ComposeLab) -> Result<()> {
+    let client = &site.hosts.lab.underlay.netns;
+    site.sh(
+        0,
+        "echo 0 > /proc/sys/net/ipv6/conf/all/forwarding; ip address add 2001:db8::1/64 dev eth0 nodad",
+    )?;
+    client.run(&[
+        "sh",
+        "-c",
+        "ip address add 2001:db8::2/64 nodad dev $(ip -o address show to 10.77.0.254 | cut -d' ' -f2)",
+    ])?;
+    site.hosts.network_create(
+        0,
+        "dual",
+        "10.61.0.0/24",
+        &["-o", "publish", "--ipv6", "--subnet", "fd00:61::/64"],
+    )?;
+    site.sh(0, "docker run -d --name web --network dual -p 8080:80 nginx busybox httpd -f -h /etc")?;
+    let fetch = format!("{FETCH} http://[2001:db8::1]:8080/passwd");
+    until("the port is open", CONVERGE_TIMEOUT, || client.run(&["sh", "-c", &fetch]))?;
+    wait_reported(site.engine(0)?, "problems", &[])?;
+    site.sh(0, "docker rm -f web; docker network rm dual; ip address del 2001:db8::1/64 dev eth0")?;
+    site.prints(0, "overlay network list -o json", "[]")
+}
+
+/// An updater has given a container the MAC address that belongs to its former IP address.
+fn kept_mac(site: &ComposeLab) -> Result<()> {
+    site.hosts.network_create(0, "small", "10.61.0.0/29", &["-o", "publish"])?;
+    let run = "docker run --network small";
+    site.sh(0, &format!("{run} -d --ip 10.61.0.3 --mac-address 02:42:0a:3d:00:04 nginx"))?;
+    for flags in ["", "", "", "", "--ip 10.61.0.4"] {
+        site.sh(0, &format!("{run} --rm {flags} nginx busybox ping -c1 -W2 10.61.0.3"))?;
+    }
+    let twin = site.sh(0, &format!("{run} -d --mac-address 02:42:0a:3d:00:04 nginx"));
+    twin.err().context("control: two containers have one MAC address").map(drop)
+}
+
 fn port_ranges(site: &ComposeLab) -> Result<()> {
     site.write_compose(&example())?;
     site.sh(0, "docker compose up -d web")?;
@@ -240,6 +279,10 @@ fn other_network(site: &ComposeLab) -> Result<()> {
     site.sh(0, "docker compose up -d web; docker network connect --ip 10.61.0.250 closed shop-web-1")?;
     let fetch = format!("{FETCH} http://10.61.0.250");
     ensure!(site.sh(0, &fetch).is_err(), "control: the host reaches an internal network");
+    site.sh(
+        0,
+        "docker run -d --network host -v /run/docker.sock:/run/docker.sock -l traefik.enable=true redis",
+    )?;
     cure(site, "notes", "option_ignored")?;
     site.prints(0, &fetch, " 10.61.0.")?;
     site.sh(0, "docker network disconnect shop_default shop-web-1")?;

@@ -15,7 +15,7 @@ use super::{
         store::{Endpoint, Network, PendingDelete},
         wire::{CreateEndpoint, Created, EndpointRequest, Interface, InterfaceName, Joined, StaticRoute},
     },
-    DEVICE_PREFIX, Driver, DriverError, DriverResult, Scope, driver_error, missing_is_done,
+    DEVICE_PREFIX, Driver, DriverError, DriverResult, Scope, driver_error,
 };
 
 /// Name prefix of interfaces in a container.
@@ -83,7 +83,7 @@ impl<A: AgentApi> Driver<A> {
             }
             return Err(error);
         }
-        self.snapshot.host_events.touch();
+        self.snapshot.expect_container(&request.endpoint_id);
         Ok(endpoint)
     }
 
@@ -112,12 +112,11 @@ impl<A: AgentApi> Driver<A> {
             Err(AgentError::Missing(why) | AgentError::Refused(why)) => why,
             Err(AgentError::Unavailable(why)) => return Err(DriverError::Unavailable(why)),
         };
+        let mac = self.substitute_mac(add).await?;
+        let add = &EndpointAdd { mac: mac.clone().or_else(|| add.mac.clone()), ..add.clone() };
         if self.restore(network).await? {
             tracing::info!(network = add.network, "the network was created again");
-        } else if let Some(stale) = self.stale(add) {
-            self.agent.delete_endpoint(&stale).await.or_else(missing_is_done).map_err(driver_error)?;
-            self.update(|content| content.endpoints.retain(|_, known| known.id != stale))?;
-        } else if self.scope == Scope::Cluster {
+        } else if !self.delete_stale(add).await? && mac.is_none() && self.scope == Scope::Cluster {
             return Err(DriverError::Refused(why));
         }
         let allocated = self.scope == Scope::Swarm;
@@ -125,19 +124,6 @@ impl<A: AgentApi> Driver<A> {
             self.wait_for_release(add).await?;
         }
         self.agent.add_endpoint(&EndpointAdd { allocated, ..add.clone() }).await.map_err(driver_error)
-    }
-
-    /// Finds an endpoint that has a requested address but no running container. An engine reuses freed addresses even
-    /// if it could not notify the driver.
-    fn stale(&self, add: &EndpointAdd) -> Option<String> {
-        let same = |known: &Endpoint| {
-            known.id.split_once('.').is_some_and(|(name, _)| name == add.network)
-                && known.ips.iter().any(|ip| add.ips.contains(ip))
-        };
-        self.read(|content| {
-            let mut found = content.endpoints.iter().filter(|(id, known)| same(known) && self.has_exited(id));
-            found.next().map(|(_, known)| known.id.clone())
-        })
     }
 
     /// Returns the container's device, gateways and routes.

@@ -20,6 +20,8 @@ use crate::{
 
 /// How long a request waits for a current list of the engine's networks. An engine that is starting serves none.
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for an engine that may be starting.
+pub(super) const START_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<A: AgentApi> Driver<A> {
     /// Handles a discovered swarm node. For this host, the node's address is the data path address.

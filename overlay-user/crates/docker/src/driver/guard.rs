@@ -9,7 +9,10 @@ use overlay_api::types::{EndpointAdd, EndpointLabels};
 use overlay_model::cluster::{Identity, policy::PolicyText};
 use tokio::time::timeout;
 
-use super::{Driver, DriverResult, Scope, driver_error, engine_state::LIST_TIMEOUT};
+use super::{
+    Driver, DriverResult, Scope, driver_error,
+    engine_state::{LIST_TIMEOUT, START_TIMEOUT},
+};
 use crate::{
     agent::AgentApi,
     engine::EngineError,
@@ -18,9 +21,6 @@ use crate::{
     requests::ICC,
     store::{Network, PendingDelete},
 };
-
-/// How long to wait for an engine that may be starting.
-const START_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<A: AgentApi> Driver<A> {
     /// Makes a network isolate its starting containers, if this endpoint may need that.

@@ -97,7 +97,11 @@ impl Dockerd {
         Ok(labels.iter().flatten().map(hash).collect())
     }
 
+    /// Starts a container, unless a user has stopped it since its listing.
     pub(crate) async fn start(&self, container: &Container) -> Result<(), EngineError> {
+        if self.was_stopped_manually(container) {
+            return Ok(());
+        }
         Ok(self.connect().await?.start_container(&container.id).await?)
     }
 
@@ -125,7 +129,7 @@ fn hash((key, value): (&String, &String)) -> LabelHash {
 }
 
 impl Container {
-    fn of(container: ContainerSummary) -> Self {
+    pub(super) fn of(container: ContainerSummary) -> Self {
         let name = container.names.and_then(|names| names.into_iter().next()).unwrap_or_default();
         let name = name.trim_start_matches('/').to_owned();
         let labels: Labels = container.labels.into_iter().flatten().collect();

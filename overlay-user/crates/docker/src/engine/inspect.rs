@@ -9,6 +9,11 @@ use overlay_model::projects::SHORT_ID;
 
 use super::{Container, Dockerd, EngineError};
 
+/// Every error of the container runtime has this text.
+const RUNTIME_ERROR: &str = "OCI runtime";
+/// A failed start replaces the exit code 0 by this code.
+const START_FAILED: i64 = 128;
+
 /// The settings that do not change while a container keeps its endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -50,7 +55,29 @@ impl Dockerd {
     }
 
     pub(crate) async fn settings(&self, container: &Container) -> Result<Settings, EngineError> {
+        Ok(Settings::of(container, self.inspect(container).await?))
+    }
+
+    /// Why a stopped container's restart policy has failed to start it; `None` if a user has started it in vain.
+    pub(crate) async fn restart_error(&self, container: &Container) -> Result<Option<String>, EngineError> {
         let found = self.inspect(container).await?;
+        let state = found.state.unwrap_or_default();
+        // The runtime starts only after the network is set up, so no driver has caused its errors.
+        let Some(error) = state.error.filter(|error| !error.is_empty() && !error.contains(RUNTIME_ERROR))
+        else {
+            return Ok(None);
+        };
+        let has_policy = match found.host_config.and_then(|host| host.restart_policy?.name) {
+            None | Some(RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => false,
+            Some(RestartPolicyNameEnum::ON_FAILURE) => state.exit_code != Some(START_FAILED),
+            Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::UNLESS_STOPPED) => true,
+        };
+        Ok((has_policy && !self.was_stopped_manually(container)).then_some(error))
+    }
+}
+
+impl Settings {
+    pub(super) fn of(container: &Container, found: ContainerInspectResponse) -> Self {
         let (config, host) = (found.config.unwrap_or_default(), found.host_config.unwrap_or_default());
         let implied = [Some(container.id.chars().take(SHORT_ID).collect()), config.hostname];
         let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
@@ -74,7 +101,7 @@ impl Dockerd {
         let file = found.resolv_conf_path.and_then(|path| fs::read(path).ok()).unwrap_or_default();
         let (resolv_conf, _ignored_lines) = resolv_conf::Config::parse_with_errors(&file);
         let pid = found.state.and_then(|state| state.pid).filter(|pid| *pid != 0);
-        Ok(Settings {
+        Self {
             netns: pid.map(|pid| format!("/proc/{pid}/ns/net").into()),
             has_ndots: !file.is_empty() && resolv_conf.ndots > 0
                 || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),
@@ -94,16 +121,7 @@ impl Dockerd {
                 .any(|(key, value)| key.contains("forward") && value == "1"),
             servers: host.dns.unwrap_or_default(),
             attachments: attachments.collect(),
-        })
-    }
-
-    /// Why a stopped container with a restart policy has failed to start.
-    pub(crate) async fn restart_error(&self, container: &Container) -> Result<Option<String>, EngineError> {
-        let found = self.inspect(container).await?;
-        Ok(match found.host_config.and_then(|host| host.restart_policy?.name) {
-            None | Some(RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => None,
-            Some(_) => found.state.and_then(|state| state.error).filter(|error| !error.is_empty()),
-        })
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What policies need to know of a swarm's services.
+//! What the jobs need to know of a swarm's services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,7 @@ pub(crate) struct ServiceSpec {
     pub(crate) labels: Labels,
     /// The keys of its containers' labels that begin with `overlay.`.
     pub(crate) container_labels: Vec<String>,
+    pub(crate) image: String,
     pub(crate) stack: Option<String>,
     /// The IDs of its tasks' networks, without that of the routing mesh.
     pub(crate) networks: BTreeSet<String>,
@@ -52,6 +53,7 @@ struct TaskTemplate {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Container {
+    image: Option<String>,
     labels: Option<Labels>,
     #[serde(rename = "DNSConfig")]
     dns: Option<Dns>,
@@ -101,6 +103,7 @@ impl From<&Spec> for ServiceSpec {
             container_labels: ours(task.and_then(|task| task.container_spec.as_ref()?.labels.as_ref()))
                 .into_keys()
                 .collect(),
+            image: task.and_then(|task| task.container_spec.as_ref()?.image.clone()).unwrap_or_default(),
             stack: stack_of(
                 &spec.name,
                 spec.labels.as_ref().and_then(|labels| labels.get(STACK_LABEL).cloned()),

@@ -92,10 +92,12 @@ impl Dockerd {
             by_service.entry(&task.service_id).or_default().push(task);
         }
         updates.begin();
-        all.keep_left_networks(&tasks, updates);
+        all.keep_released(&tasks, updates);
         for service in &services {
             all.add_backends(service, &by_service.remove(&service.id).unwrap_or_default(), updates);
         }
+        // The next listing drops a released VIP whose last task has stopped.
+        all.is_converging |= updates.has_lost_served();
         for (id, removed) in updates.removed(|id| with_tasks.contains(id)) {
             all.keep_removed(&removed, &tasks);
             updates.record_service(&id, removed);
@@ -132,11 +134,10 @@ impl Services {
         }
     }
 
-    /// Keeps the VIPs that a published port may still lead to.
-    fn keep_left_networks(&mut self, tasks: &[Task], updates: &Updates) {
+    /// Keeps the VIPs that an update has released, for the tasks from before the update.
+    fn keep_released(&mut self, tasks: &[Task], updates: &Updates) {
         for (id, last) in updates.last_served() {
-            let requested = id.split_once('.').and_then(|(_, name)| self.requested.get(name));
-            if requested.is_some_and(|requested| !requested.ids.is_empty()) {
+            if id.split_once('.').is_some_and(|(_, name)| self.specs.contains_key(name)) {
                 self.keep(id, last.clone(), tasks);
             }
         }
@@ -163,7 +164,6 @@ impl Services {
             running.retain(|task| task.has_process());
         }
         let requested = self.requested.get_mut(name).filter(|requested| !requested.ids.is_empty());
-        let is_published = requested.is_some();
         if let Some(requested) = requested {
             let is_complete = service.is_complete();
             for task in tasks.iter().filter(|task| task.is_starting() || task.is_running()) {
@@ -175,14 +175,19 @@ impl Services {
         for attachment in running.iter().flat_map(|task| task.attachments()) {
             backends.entry(attachment.service(name)).or_default().extend(attachment.address());
         }
-        for (id, tasks) in backends {
+        let vips = service.vips();
+        for (id, mut tasks) in backends {
             let Some(served) = self.served.get_mut(&id) else { continue };
-            served.tasks = tasks;
-            if is_published {
+            // The tasks that start after a change to `dnsrr` have no VIP.
+            if vips.is_empty() {
+                tasks.retain(|task| served.tasks.contains(task));
+            }
+            if !tasks.is_empty() {
+                served.tasks = tasks;
                 updates.record_served(&id, served);
             }
         }
-        let (vips, requested) = (service.vips(), self.requested.get(name).cloned());
+        let requested = self.requested.get(name).cloned();
         updates.record_service(&service.id, Addresses { name: name.clone(), vips, requested, removed: None });
     }
 }

@@ -1,5 +1,5 @@
 //! Remembers what running tasks still use and the engine no longer lists: their target ports after an update, and the VIPs of a
-//! service that is removed or has left a network.
+//! service that is removed, has left a network, or has changed to `dnsrr`.
 //!
 //! Like the routing mesh, a published port leads to the earlier tasks until a new one runs, and then only to new ones.
 
@@ -34,13 +34,18 @@ pub(crate) struct Updates {
 struct Listing {
     /// The ports of each task, by its ID.
     ports: BTreeMap<String, Vec<MeshPort>>,
-    /// The services with published ports whose tasks run, by `NETWORK.NAME`.
+    /// The services whose tasks run, by `NETWORK.NAME`.
     served: BTreeMap<String, SwarmService>,
     /// The services with VIPs, by their IDs in the swarm.
     services: BTreeMap<String, Addresses>,
 }
 
 impl Updates {
+    /// Continues from the services that the cluster has, by `NETWORK.NAME`.
+    pub(crate) fn resume(&mut self, served: BTreeMap<String, SwarmService>) {
+        self.now.served = served;
+    }
+
     /// Begins a listing. The next one forgets the tasks that this one does not record.
     pub(super) fn begin(&mut self) {
         self.last = std::mem::take(&mut self.now);
@@ -71,7 +76,12 @@ impl Updates {
     }
 
     pub(super) fn has_services(&self) -> bool {
-        !self.now.services.is_empty()
+        !(self.now.services.is_empty() && self.now.served.is_empty())
+    }
+
+    /// Whether a service has lost its last task in a network since the last listing.
+    pub(super) fn has_lost_served(&self) -> bool {
+        self.last.served.keys().any(|id| !self.now.served.contains_key(id))
     }
 
     /// Takes the services of the last listing that this one has not recorded, if they still have running tasks.

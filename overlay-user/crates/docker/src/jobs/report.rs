@@ -1,23 +1,44 @@
 //! Finds the requests that have no effect, and passes all findings to the agent's status.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
 use overlay_api::types::Notes;
+use overlay_common::DropReason;
+use tokio::time::Instant;
 
 use crate::{
-    agent::AgentApi,
+    agent::{AgentApi, AgentError},
     driver::Driver,
-    requests::Reviewed,
+    requests::{Reviewed, is_unlabelled_router},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::HostView,
 };
 
 /// Interval between runs while there are findings. The agent tells neither its restart nor an update of a network.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a container is reported after anti-spoofing has dropped its last packet.
+const REPORT_TIME: Duration = Duration::from_mins(5);
 
 #[derive(Default)]
-pub(super) struct Review;
+pub(super) struct Review {
+    /// When anti-spoofing last dropped a packet of each endpoint, by the endpoint's ID in the cluster.
+    spoofed: BTreeMap<String, Instant>,
+    /// The position in the agent's flows.
+    cursor: u64,
+}
+
+impl Review {
+    async fn read_drops(&mut self, agent: &impl AgentApi) -> Result<(), AgentError> {
+        let listed = agent.flows(self.cursor).await?;
+        let spoofed =
+            listed.flows.into_iter().filter(|it| it.reason.as_deref() == Some(DropReason::SpoofedIp.name()));
+        self.spoofed.extend(spoofed.filter_map(|flow| Some((flow.source.endpoint?, Instant::now()))));
+        self.spoofed.retain(|_, at| at.elapsed() < REPORT_TIME);
+        self.cursor = listed.cursor;
+        Ok(())
+    }
+}
 
 impl Job for Review {
     const TASK: &str = "review the options of networks and containers";
@@ -27,11 +48,18 @@ impl Job for Review {
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<HostView>) -> Result<Next> {
         let (ours, view, scope) = (&driver.agent().networks().await?, &*turn.view, driver.scope());
         let stored = &driver.read(Clone::clone);
-        let reviewed = Reviewed { view, stored, ours, scope };
-        let is_by_subnet = reviewed.by_subnet().next().is_some();
-        let problems =
-            reviewed.findings(&if is_by_subnet { driver.agent().endpoints().await? } else { Vec::new() });
-        let next = if problems.is_empty() { Next::OnChange } else { Next::After(POLL_INTERVAL) };
+        let has_router = view.running.iter().any(|container| is_unlabelled_router(container));
+        if has_router {
+            self.read_drops(driver.agent()).await?;
+        }
+        let reviewed = Reviewed { view, stored, ours, scope, spoofing: self.spoofed.keys().collect() };
+        let has_projects = reviewed.of_projects().next().is_some();
+        let mut problems =
+            reviewed.findings(&if has_projects { driver.agent().endpoints().await? } else { Vec::new() });
+        problems
+            .extend(driver.snapshot.swarm.current().and_then(|it| reviewed.undiscovered_ports(&it.services)));
+        let next =
+            if problems.is_empty() && !has_router { Next::OnChange } else { Next::After(POLL_INTERVAL) };
         turn.report(problems);
         Ok(next)
     }

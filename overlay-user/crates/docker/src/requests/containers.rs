@@ -13,6 +13,7 @@ impl Reviewed<'_> {
     pub(super) fn of_containers(&self) -> Vec<Problem> {
         let (mut found, mut by_fault) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
         let has_api_client = self.view.containers.values().any(|container| container.has_socket);
+        let has_traefik = self.view.running.iter().any(|container| is_routed_by_traefik(container));
         for (id, container) in &self.view.containers {
             let Some((network, settings)) = self.stored.network_of(id).zip(container.settings.as_ref())
             else {
@@ -25,7 +26,9 @@ impl Reviewed<'_> {
                 container.attachment(id).iter().flat_map(|it| &it.options),
             ));
             let mut report = |fault, fix| _ = by_fault.entry((fault, fix)).or_default().insert(name.clone());
-            if settings.forwards && container.allow_ips.is_none() {
+            if is_unlabelled_router(container)
+                && self.stored.endpoints.get(id).is_some_and(|it| self.spoofing.contains(&it.id))
+            {
                 report(
                     "anti-spoofing drops packets with a foreign source address, also replies, that are routed by",
                     table::ROUTER,
@@ -35,7 +38,13 @@ impl Reviewed<'_> {
             if network.create.egress && !container.has_ports && has_any_port {
                 report("Docker does not show the host ports that were chosen for", table::ANY_PORT);
             }
-            if has_api_client && settings.exposes && !container.lists_ports && container.service.is_none() {
+            let needs_port = if has_traefik { lacks_traefik_port(container) } else { !container.has_socket };
+            if has_api_client
+                && needs_port
+                && settings.exposes
+                && !container.lists_ports
+                && container.service.is_none()
+            {
                 report("clients of Docker's API, such as Traefik, see no ports of", table::UNLISTED);
             }
             if self.has_silent_resolver(container, &settings.servers) {
@@ -76,7 +85,7 @@ impl Reviewed<'_> {
             container.configured_networks.contains("host")
                 && (is_own || container.has_socket && !network.egress)
         };
-        let is_expected = spec.options.internal || self.view.containers.values().any(|it| is_client(it));
+        let is_expected = self.view.containers.values().any(|it| is_client(it));
         if network.host
             || !is_expected
             || spec.given.get(table::GATEWAY_MODE).is_some_and(|mode| mode == "isolated")
@@ -98,4 +107,20 @@ impl Reviewed<'_> {
 fn workload(container: &Container) -> String {
     let service = container.compose.as_ref().map(ToString::to_string).or_else(|| container.service.clone());
     quoted(service.as_ref().unwrap_or(&container.name))
+}
+
+/// Whether a container forwards packets without allowed addresses. That works if the container masquerades the packets.
+pub(crate) fn is_unlabelled_router(container: &Container) -> bool {
+    container.settings.as_ref().is_some_and(|settings| settings.forwards) && container.allow_ips.is_none()
+}
+
+fn is_routed_by_traefik(container: &Container) -> bool {
+    let labels = &container.all_labels;
+    labels.keys().any(|key| key.starts_with("traefik."))
+        && labels.get("traefik.enable").is_none_or(|it| it != "false")
+}
+
+fn lacks_traefik_port(container: &Container) -> bool {
+    let names_port = |key: &String| key.to_ascii_lowercase().contains(".loadbalancer.server.port");
+    is_routed_by_traefik(container) && !container.all_labels.keys().any(names_port)
 }

@@ -18,6 +18,8 @@ pub(super) const ROUTER: &str =
 pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the host ports";
 pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
+pub(super) const HOST_MODE: &str =
+    "the ports work; in `dockerswarm_sd_configs`, use the role `nodes` with that `port`";
 pub(super) const HOST_GATEWAY: &str = "write `host-gateway` in place of that address";
 pub(super) const OWN_GATEWAY: &str =
     "set `dns:` to the gateway of one of its networks that has the option `dns`";
@@ -121,6 +123,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "ports", Honoured, "the container sees the client's address";
     "ports: [TARGET]", Reported(NOTE, &[]), ANY_PORT;
     "ports: IPv6 clients", Reported(NOTE, &[]), "give the network an IPv6 subnet";
+    "ports: mode=host", Reported(NOTE, &[]), HOST_MODE;
     "expose", Reported(NOTE, &[]), UNLISTED;
     "container_name", Honoured, "it resolves on all hosts";
     "hostname", Honoured, "it resolves on all hosts";
@@ -151,7 +154,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "attachable", Honoured, BY_DOCKER;
     "external", Honoured, BY_DOCKER;
     "internal", Honoured, "the containers have no egress";
-    "internal: the host as a client", Reported(NOTE, &[]), "give the network `--host`, or `gateway_mode_ipv4: isolated`";
+    "internal: the host as a client", Reported(NOTE, &[]), "give the network `--host`; `status` says so for a container with `network_mode: host`, and `explain` for any program";
     "enable_ipv6", Honoured, "outside a swarm, it needs an IPv6 subnet";
     "ipam.config.subnet", Honoured, "projects that share it by chance are named";
     "ipam.config.gateway", Honoured, "every host is that gateway";

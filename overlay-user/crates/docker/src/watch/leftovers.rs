@@ -1,6 +1,10 @@
 //! Lists what failed and lost calls have left behind on this host.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::Result;
 use tokio::time::Instant;
@@ -51,8 +55,8 @@ impl Job for ListOrphans {
 #[derive(Default)]
 pub(crate) struct ListFailedRestarts {
     outages: u64,
-    /// The stopped containers that were inspected since the last outage, by ID, each with the error of its restart.
-    inspected: BTreeMap<String, Option<String>>,
+    /// The IDs of the stopped containers in which an inspection since the last outage has found no failed restart.
+    cleared: BTreeSet<String>,
 }
 
 impl Job for ListFailedRestarts {
@@ -68,19 +72,19 @@ impl Job for ListFailedRestarts {
         let outages = driver.outages();
         let mut ours = host.networks.clone();
         driver.read(|content| ours.retain(|id, _| content.networks.contains_key(id)));
-        let (mut inspected, mut containers) = (BTreeMap::new(), Vec::new());
+        let (mut cleared, mut containers) = (BTreeSet::new(), Vec::new());
         for container in turn.view.iter().filter(|it| it.has_exited && it.service.is_none()) {
             if !ours.iter().any(|(id, network)| container.is_in(id, &network.name)) {
                 continue;
             }
-            let error = match self.inspected.get(&container.id) {
-                Some(known) if self.outages == outages => known.clone(),
-                _ => driver.engine.restart_error(container).await?,
-            };
-            containers.extend(error.clone().map(|error| (container.clone(), error)));
-            inspected.insert(container.id.clone(), error);
+            let is_cleared = self.outages == outages && self.cleared.contains(&container.id);
+            let error = if is_cleared { None } else { driver.engine.restart_error(container).await? };
+            match error {
+                Some(error) => containers.push((container.clone(), error)),
+                None => _ = cleared.insert(container.id.clone()),
+            }
         }
-        *self = Self { outages, inspected };
+        *self = Self { outages, cleared };
         driver.snapshot.failed_restarts.set(FailedRestarts { outages, containers });
         Ok(Next::OnChange)
     }

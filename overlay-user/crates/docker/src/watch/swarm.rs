@@ -4,13 +4,14 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::Result;
+use overlay_api::types::ServiceInfo;
 use overlay_util::throttle::Throttle;
 use tokio::time::Instant;
 
 use crate::{
     agent::AgentApi,
     driver::Driver,
-    engine::{Dockerd, EngineError, Networks, Updates},
+    engine::{Dockerd, EngineError, Networks, SwarmService, Updates},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::{Listing, PortsView, Snapshot, SwarmView},
 };
@@ -70,6 +71,10 @@ impl Job for ListSwarm {
         let last = swarm.current();
         if last.is_none() {
             self.leadership = Leadership::default();
+            if driver.engine.manager().is_some() {
+                self.updates
+                    .resume(driver.agent().services().await?.into_iter().filter_map(served).collect());
+            }
         }
         let listed = self.list(&driver.engine).await.inspect_err(|_| {
             swarm.forget();
@@ -121,6 +126,13 @@ impl ListSwarm {
             is_leader: self.leadership.is_leader(),
         }))
     }
+}
+
+/// A service of the cluster as a manager has written it. Services that users created have no revision.
+fn served(service: ServiceInfo) -> Option<(String, SwarmService)> {
+    let vip = service.vips.into_iter().next()?;
+    let tasks = service.backends.into_iter().map(|backend| backend.ip).collect();
+    (service.rev != 0).then_some((service.id, SwarmService { vip, tasks }))
 }
 
 /// The delay until the next poll, given the last poll's duration and the time of the last change.

@@ -8,10 +8,11 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_api::types::{
-    EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, NetworkInfo, NewNetwork, NodeInfo, Notes,
-    PolicyCreate, PolicyInfo, PortPublish, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo,
-    ServicePut,
+    BackendInfo, BackendState, EndpointAdd, EndpointInfo, EndpointLabels, EndpointState, FlowList,
+    NetworkInfo, NewNetwork, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortPublish, PortsPublish, Problem,
+    PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
 };
+use overlay_common::MacAddr;
 
 use crate::agent::{AgentApi, AgentError};
 
@@ -28,6 +29,12 @@ pub(super) struct State {
     pub(super) leased: usize,
     /// The ports that were last published, by endpoint.
     pub(super) ports: BTreeMap<String, Vec<PortPublish>>,
+    /// The labels that were last set, by endpoint.
+    pub(super) labels: BTreeMap<String, EndpointLabels>,
+    pub(super) services: BTreeMap<String, ServicePut>,
+    pub(super) published: BTreeMap<String, PublishedCreate>,
+    pub(super) policies: BTreeMap<String, PolicyCreate>,
+    pub(super) notes: Vec<Problem>,
 }
 
 impl Fake {
@@ -45,9 +52,9 @@ impl Fake {
     }
 }
 
-fn info(create: &NewNetwork) -> NetworkInfo {
+pub(super) fn info(create: &NewNetwork) -> NetworkInfo {
     NetworkInfo {
-        publish: false,
+        publish: create.publish,
         name: create.name.clone(),
         vni: create.vni.unwrap_or(1_048_700),
         subnets: create.subnets.clone(),
@@ -61,9 +68,30 @@ fn info(create: &NewNetwork) -> NetworkInfo {
         multicast: !create.no_multicast,
         label: None,
         note: None,
-        container_labels: false,
-        dns: false,
+        container_labels: true,
+        dns: create.dns,
     }
+}
+
+fn service_info(id: &str, put: &ServicePut) -> ServiceInfo {
+    let (network, name) = id.split_once('.').expect("the ID of a service");
+    let backend = |ip| BackendInfo { ip, endpoint: None, node: None, state: BackendState::Remote, flows: 0 };
+    ServiceInfo {
+        id: id.to_owned(),
+        network: network.to_owned(),
+        name: name.to_owned(),
+        vips: put.vips.clone(),
+        ports: Vec::new(),
+        label: None,
+        selectors: Vec::new(),
+        backends: put.endpoints.iter().cloned().map(backend).collect(),
+        rev: put.rev,
+        why: None,
+    }
+}
+
+fn found<T>(object: Option<T>) -> Result<T, AgentError> {
+    object.ok_or_else(|| AgentError::Missing("it does not exist".into()))
 }
 
 impl AgentApi for Arc<Fake> {
@@ -82,6 +110,10 @@ impl AgentApi for Arc<Fake> {
 
     async fn endpoints(&self) -> Result<Vec<EndpointInfo>, AgentError> {
         Ok(self.available()?.endpoints.clone())
+    }
+
+    async fn flows(&self, _: u64) -> Result<FlowList, AgentError> {
+        self.available().map(|_| FlowList::default())
     }
 
     async fn lease(&self, name: &str, subnet: IpNet, _: Option<&str>) -> Result<IpAddr, AgentError> {
@@ -130,7 +162,13 @@ impl AgentApi for Arc<Fake> {
         if state.endpoints.iter().any(|other| other.network == add.network && other.ips == ips) {
             return Err(AgentError::Refused("the address is taken".into()));
         }
-        let mac = add.mac.clone().unwrap_or_else(|| format!("02:42:00:00:00:{:02x}", add.ips[0].len()));
+        let mac = add.mac.clone().unwrap_or_else(|| match ips[0].parse().expect("an address") {
+            IpAddr::V4(ip) => MacAddr::from_ipv4(ip).to_string(),
+            IpAddr::V6(ip) => MacAddr::from_ipv6(ip).to_string(),
+        });
+        if state.endpoints.iter().any(|other| other.network == add.network && other.mac == mac) {
+            return Err(AgentError::Refused("the MAC address is taken".into()));
+        }
         let created = EndpointInfo {
             id: format!("{}.{}", add.network, add.ips[0].replace(['.', '/'], "")),
             network: add.network.clone(),
@@ -164,58 +202,94 @@ impl AgentApi for Arc<Fake> {
         Ok(self.available()?.ports.get(id).is_some_and(|ports| !ports.is_empty()))
     }
 
-    async fn name_endpoint(&self, _: &str, _: &EndpointLabels) -> Result<(), AgentError> {
-        self.available().map(drop)
+    async fn name_endpoint(&self, id: &str, labels: &EndpointLabels) -> Result<(), AgentError> {
+        let mut state = self.available()?;
+        let endpoint = found(state.endpoints.iter_mut().find(|endpoint| endpoint.id == id))?;
+        endpoint.name = Some(labels.name.clone());
+        state.labels.insert(id.to_owned(), labels.clone());
+        Ok(())
     }
 
-    async fn label_network(&self, _: &str, _: &str) -> Result<(), AgentError> {
-        self.available().map(drop)
+    async fn label_network(&self, name: &str, label: &str) -> Result<(), AgentError> {
+        found(self.available()?.networks.iter_mut().find(|it| it.name == name))?.label =
+            Some(label.to_owned());
+        Ok(())
     }
 
-    async fn notes(&self, _: Notes) -> Result<(), AgentError> {
-        self.available().map(drop)
+    async fn notes(&self, notes: Notes) -> Result<(), AgentError> {
+        self.available()?.notes = notes.notes;
+        Ok(())
     }
 
     async fn services(&self) -> Result<Vec<ServiceInfo>, AgentError> {
-        Ok(Vec::new())
+        Ok(self.available()?.services.iter().map(|(id, put)| service_info(id, put)).collect())
     }
 
-    async fn put_service(&self, _id: &str, _put: &ServicePut) -> Result<(), AgentError> {
+    async fn put_service(&self, id: &str, put: &ServicePut) -> Result<(), AgentError> {
+        self.network(&service_info(id, put).network).await?;
+        self.available()?.services.insert(id.to_owned(), ServicePut { rev: 1, ..put.clone() });
         Ok(())
     }
 
-    async fn delete_service(&self, _id: &str) -> Result<(), AgentError> {
-        Ok(())
+    async fn delete_service(&self, id: &str) -> Result<(), AgentError> {
+        let mut state = self.available()?;
+        state.published.retain(|_, port| port.service != id);
+        found(state.services.remove(id)).map(drop)
     }
 
     async fn published(&self) -> Result<Vec<PublishedInfo>, AgentError> {
-        Ok(Vec::new())
+        let info = |(id, create): (String, PublishedCreate)| PublishedInfo {
+            id,
+            port: create.port,
+            protocol: create.protocol,
+            service: create.service,
+            target: create.target.unwrap_or(create.port),
+            managed: create.managed,
+            mesh_vni: create.mesh_vni,
+            foreign_subnets: create.foreign_subnets,
+            restricted: false,
+            why: None,
+        };
+        Ok(self.available()?.published.clone().into_iter().map(info).collect())
     }
 
-    async fn publish_service(&self, _: &PublishedCreate) -> Result<(), AgentError> {
+    async fn publish_service(&self, create: &PublishedCreate) -> Result<(), AgentError> {
+        let mut state = self.available()?;
+        found(state.services.get(&create.service))?;
+        state.published.insert(format!("{}/{}", create.port, create.protocol), create.clone());
         Ok(())
     }
 
-    async fn unpublish_service(&self, _: &str) -> Result<(), AgentError> {
-        Ok(())
+    async fn unpublish_service(&self, id: &str) -> Result<(), AgentError> {
+        found(self.available()?.published.remove(id)).map(drop)
     }
 
     async fn policies(&self) -> Result<Vec<PolicyInfo>, AgentError> {
-        Ok(Vec::new())
+        let info = |PolicyCreate { name, text, stack, managed, .. }| PolicyInfo {
+            name,
+            text,
+            stack,
+            managed,
+            ..PolicyInfo::default()
+        };
+        Ok(self.available()?.policies.values().cloned().map(info).collect())
     }
 
-    async fn put_policy(&self, _: &PolicyCreate) -> Result<(), AgentError> {
+    async fn put_policy(&self, create: &PolicyCreate) -> Result<(), AgentError> {
+        self.available()?.policies.insert(create.name.clone(), create.clone());
         Ok(())
     }
 
-    async fn delete_policy(&self, _: &str) -> Result<(), AgentError> {
-        Ok(())
+    async fn delete_policy(&self, name: &str) -> Result<(), AgentError> {
+        found(self.available()?.policies.remove(name)).map(drop)
     }
 
     async fn delete_endpoint(&self, id: &str) -> Result<(), AgentError> {
         let mut state = self.available()?;
         let count = state.endpoints.len();
         state.endpoints.retain(|endpoint| endpoint.id != id);
+        state.ports.remove(id);
+        state.labels.remove(id);
         if state.endpoints.len() == count { Err(AgentError::Missing("no endpoint".into())) } else { Ok(()) }
     }
 }

@@ -1,0 +1,64 @@
+//! A set-up that works gets no note, and its broken control does.
+
+use std::{thread::sleep, time::Duration};
+
+use anyhow::Result;
+
+use super::{ComposeLab, example, run_cases};
+use crate::cli::wait_reported;
+
+/// The driver reviews a change in this time.
+const REVIEW_TIME: Duration = Duration::from_secs(2);
+
+#[test]
+fn only_a_difference_that_matters_is_noted() -> Result<()> {
+    run_cases("notes", &[("internal", internal), ("traefik", traefik), ("vpn", vpn), ("twins", twins)])
+}
+
+fn has_no_notes(site: &ComposeLab) -> Result<()> {
+    sleep(REVIEW_TIME);
+    wait_reported(site.engine(0)?, "notes", &[])
+}
+
+fn internal(site: &ComposeLab) -> Result<()> {
+    site.hosts.network_create(0, "closed", "10.61.0.0/24", &["--internal"])?;
+    site.sh(0, "docker run -d --network closed nginx")?;
+    has_no_notes(site)?;
+    site.sh(0, "docker run -d --network host -v /run/docker.sock:/run/docker.sock redis")?;
+    site.reports(0, "this host reaches no containers")
+}
+
+fn traefik(site: &ComposeLab) -> Result<()> {
+    site.hosts.network_create(0, "proxy", "10.61.0.0/24", &["-o", "publish"])?;
+    let run = |flags| site.sh(0, &format!("docker run -d --network proxy --expose 80 {flags} nginx"));
+    run("-v /run/docker.sock:/run/docker.sock")?;
+    run("-l traefik.http.services.web.loadbalancer.server.port=80")?;
+    run("--name unrouted")?;
+    has_no_notes(site)?;
+    run("--name routed -l traefik.enable=true")?;
+    site.reports(0, r#"see no ports of \"routed\"""#)
+}
+
+fn vpn(site: &ComposeLab) -> Result<()> {
+    site.hosts.network_create(0, "vpn", "10.61.0.0/24", &["-o", "publish"])?;
+    site.sh(
+        0,
+        "docker run -d --name vpn --network vpn --cap-add NET_ADMIN --sysctl net.ipv4.ip_forward=1 nginx",
+    )?;
+    site.sh(
+        0,
+        "docker exec vpn busybox ping -c1 10.61.0.1; docker exec vpn busybox ip address add 10.8.0.2 dev lo",
+    )?;
+    has_no_notes(site)?;
+    site.sh(0, "! docker exec vpn busybox ping -c1 -W1 -I 10.8.0.2 10.61.0.1")?;
+    site.reports(0, "anti-spoofing drops")
+}
+
+fn twins(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example())?;
+    site.sh(1, "docker compose -p prod up -d web")?;
+    site.sh(0, "docker compose -p staging up -d db")?;
+    has_no_notes(site)?;
+    site.sh(0, "docker compose -p staging up -d web")?;
+    site.reports(0, "prod, staging share network")
+}
