@@ -3,13 +3,9 @@ services:
   web:
     image: nginx
     ports: ["8080:80"]
-    dns: 10.60.0.1
+    depends_on: [db]
   db:
     image: redis
-    dns: 10.60.0.1
     labels: { overlay.allow-from: web 6379 }
 networks:
-  default:
-    driver: overlay-ebpf
-    driver_opts: { network: shop, dns: "true", publish: "true" }
-    ipam: { driver: overlay-ebpf, config: [{ subnet: 10.60.0.0/24 }] }
+  default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }

@@ -3,6 +3,7 @@
 mod notes;
 mod projects;
 mod redirects;
+mod sandboxes;
 
 use std::{
     env,
@@ -28,7 +29,7 @@ use overlay_model::{
 use overlay_util::files;
 use tokio::process::{Child, Command};
 
-use self::{projects::SavedProjects, redirects::Redirects};
+use self::{projects::SavedProjects, redirects::Redirects, sandboxes::Sandboxes};
 use super::{edge::HostNetwork, endpoints::Bindings};
 
 /// How long systemd has to start the server's unit, which outlives the agent's. After that, the agent starts the server.
@@ -53,6 +54,7 @@ pub(super) struct Dns {
     absent: Option<(Instant, Instant)>,
     child: Option<Child>,
     pub(super) redirects: Redirects,
+    pub(super) sandboxes: Sandboxes,
     pub(super) device_failure: Option<Problem>,
 }
 
@@ -74,6 +76,7 @@ impl Dns {
             child: None,
             device_failure: None,
             redirects: Redirects::default(),
+            sandboxes: Sandboxes::open(&paths.run_dir),
         }
     }
 
@@ -137,7 +140,7 @@ impl Dns {
         }
         self.written = Some(written.map_err(|error| failed("update", error))?);
         let is_running = self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)));
-        let Some(absent) = self.absent_for() else { return Ok(()) };
+        let Some(absent) = self.absent_for() else { return self.sandboxes.problem().map_or(Ok(()), Err) };
         let problem = (absent >= START_TIMEOUT).then(|| self.absence());
         if !is_running && absent >= unit_timeout(&self.run_dir) {
             self.child = Some(self.spawn().map_err(|error| failed("start", error))?);
@@ -148,7 +151,9 @@ impl Dns {
     fn write_zone(&mut self, state: &State, bindings: &Bindings) -> io::Result<(Revision, u64)> {
         let path = self.run_dir.join(ZONE_FILE);
         let written = self.written.filter(|_| path.exists());
+        let has_new_sandboxes = self.sandboxes.sync(bindings)?;
         if !self.projects.read_dockers()
+            && !has_new_sandboxes
             && let Some(current) = written.filter(|(revision, _)| *revision == state.revision())
         {
             return Ok(current);
@@ -160,6 +165,7 @@ impl Dns {
         });
         let mut zone = Zone::of(state, attached);
         (zone.program, zone.resolv_conf) = (self.program.clone(), self.config.resolv_conf.clone());
+        zone.set_sandboxes(state, self.sandboxes.all());
         self.projects.update(state);
         zone.project_names =
             self.projects.all.iter().map(|(name, it)| (name.clone(), it.names.clone())).collect();

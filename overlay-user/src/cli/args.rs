@@ -179,7 +179,7 @@ pub(super) enum Command {
     #[command(hide = true)]
     NetnsHelper {
         /// Path of the network namespace
-        #[arg(required_unless_present_any = ["create", "no_autoconf"])]
+        #[arg(required_unless_present_any = ["create", "no_autoconf", "resolver"])]
         path: Option<PathBuf>,
         /// Create a namespace instead, with a TCP socket of this IP version
         #[arg(long, conflicts_with = "path")]
@@ -187,6 +187,9 @@ pub(super) enum Command {
         /// Turn IPv6 address autoconfiguration off on the peer of the device with this index
         #[arg(long, conflicts_with_all = ["path", "create"])]
         no_autoconf: Option<u32>,
+        /// Open the sockets of the DNS server in the network namespace at this path
+        #[arg(long, conflicts_with_all = ["path", "create", "no_autoconf"])]
+        resolver: Option<PathBuf>,
     },
 }
 

@@ -10,6 +10,7 @@ mod podman;
 mod readme;
 mod requests;
 mod resolvers;
+mod two_lines;
 
 use std::{env, fs, net::Ipv4Addr, path::Path};
 
@@ -175,7 +176,16 @@ cd /run/work
     ))
 }
 
-/// The Compose file of the README.
+/// The Compose file of the manual, whose network has a subnet and options.
 fn example() -> String {
+    let [_, file] = overlay_manual::blocks(&overlay_manual::section(
+        &overlay_manual::page("docs/docker.md"),
+        "## Compose",
+    ));
+    file
+}
+
+/// The Compose file of the README.
+fn two_line_example() -> String {
     overlay_manual::page("deploy/examples/two-hosts/compose.yaml")
 }

@@ -1,11 +1,11 @@
 //! The agent's interface for container runtimes and probes.
 
-use std::future::Future;
+use std::{future::Future, path::PathBuf};
 
 use overlay_host::netns::NamespaceFds;
 
 use super::{
-    error::ApiResult,
+    error::{ApiError, ApiResult},
     types::{AttachmentInfo, EndpointAdd, LabelledEndpoint},
 };
 
@@ -21,6 +21,10 @@ pub trait RuntimeControl {
     ) -> impl Future<Output = ApiResult<LabelledEndpoint>> + Send;
     /// Removes an attachment and releases its addresses. An unknown ID is not an error.
     fn attachment_delete(&self, id: String) -> impl Future<Output = ApiResult<()>> + Send;
+    /// Answers the queries for Docker's resolver in the network namespace of a local endpoint. The default refuses.
+    fn serve_resolver(&self, _id: String, _netns: PathBuf) -> impl Future<Output = ApiResult<()>> + Send {
+        async { Err(ApiError::conflict("this agent has no DNS server")) }
+    }
     /// Whether the agent's event loop is running.
     fn alive(&self) -> ApiResult<()>;
     /// Whether this node can provide container networking.

@@ -81,6 +81,11 @@ impl Request {
         response
     }
 
+    /// The name of the question, if it has one label.
+    pub(crate) fn bare_name(&self) -> Option<String> {
+        Some(text(&self.response.queries.first()?.name)).filter(|name| !name.contains('.'))
+    }
+
     /// `turn` rotates the addresses, so that clients which take the first one spread over them.
     pub(crate) fn answer(&self, names: &Names, client: &Client, turn: usize) -> Answer {
         let [question] = &self.response.queries[..] else {

@@ -38,7 +38,7 @@ const RETRANSMIT: Duration = Duration::from_secs(1);
 /// The client gets SERVFAIL before Docker's resolver gives up, after 4 s.
 const TIMEOUT: Duration = Duration::from_millis(3500);
 /// A longer datagram does not fit any client's MTU, so its start is enough.
-const MAX_DATAGRAM: usize = 1500;
+pub(crate) const MAX_DATAGRAM: usize = 1500;
 /// glibc's `MAXNS`.
 const MAX_RESOLVERS: usize = 3;
 
@@ -129,9 +129,8 @@ pub(crate) async fn forward(
 async fn exchange(query: &[u8], is_tcp: bool, resolver: SocketAddr) -> io::Result<(Vec<u8>, ResponseCode)> {
     if is_tcp {
         let mut stream = TcpStream::connect(resolver).await?;
-        stream.write_all(&[&(query.len() as u16).to_be_bytes(), query].concat()).await?;
-        let mut response = vec![0; stream.read_u16().await?.into()];
-        stream.read_exact(&mut response).await?;
+        write_message(&mut stream, query).await?;
+        let response = read_message(&mut stream, u16::MAX).await?;
         let code = response_code(query, &response).ok_or(io::ErrorKind::InvalidData)?;
         return Ok((response, code));
     }
@@ -156,9 +155,25 @@ async fn exchange(query: &[u8], is_tcp: bool, resolver: SocketAddr) -> io::Resul
     }
 }
 
+/// Sends a message over TCP, after its length.
+pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    stream.write_all(&[&(message.len() as u16).to_be_bytes(), message].concat()).await
+}
+
+/// Receives a message over TCP, unless it is longer than `max_bytes`.
+pub(crate) async fn read_message(stream: &mut TcpStream, max_bytes: u16) -> io::Result<Vec<u8>> {
+    let length = stream.read_u16().await?;
+    if length > max_bytes {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut message = vec![0; length.into()];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
 /// `None` unless the message is a response with the query's ID and question (RFC 5452 section 9.1). An error about the
 /// message itself may lack the question.
-fn response_code(query: &[u8], response: &[u8]) -> Option<ResponseCode> {
+pub(crate) fn response_code(query: &[u8], response: &[u8]) -> Option<ResponseCode> {
     let read = |message| {
         let mut decoder = BinDecoder::new(message);
         let Header { metadata, counts } = Header::read(&mut decoder).ok()?;

@@ -19,7 +19,13 @@ pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     /// The gateway address that it has used.
     pub(crate) server: IpAddr,
+    /// It is set if the query has come through a socket in a sandbox, and not in a frame.
+    pub(crate) ticket: Option<Ticket>,
 }
+
+/// Identifies one query from a sandbox.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(pub(crate) u64);
 
 /// What a frame carries.
 pub(crate) enum Payload<'f> {
@@ -57,10 +63,15 @@ pub(crate) fn parse(frame: &[u8]) -> Option<(Peer, Payload<'_>)> {
         | TransportSlice::Igmp(_) => return None,
     };
     let address = SocketAddr::new(source, source_port);
-    Some((Peer { port: port(frame)?, mac: ethernet.source, address, server }, payload))
+    Some((Peer { port: port(frame)?, mac: ethernet.source, address, server, ticket: None }, payload))
 }
 
 impl Peer {
+    /// A client in a sandbox, with the port and the address of its endpoint.
+    pub(crate) const fn in_sandbox((port, ip): (u32, IpAddr), ticket: Ticket) -> Self {
+        Self { port, mac: [0; 6], address: SocketAddr::new(ip, 0), server: ip, ticket: Some(ticket) }
+    }
+
     /// The frame with a DNS message over UDP.
     pub(crate) fn datagram(&self, message: &[u8]) -> Option<Vec<u8>> {
         self.udp(self.mac, (self.server, PORT).into(), self.address, message)

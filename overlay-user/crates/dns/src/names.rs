@@ -175,13 +175,18 @@ impl Names {
         self.networks(client).flat_map(|(network, _)| &network.subnets).any(|subnet| subnet.contains(&prefix))
     }
 
+    /// Whether the client's Compose project has a name, even if no running container has it.
+    pub(crate) fn is_of_project(&self, client: &Client, name: &str) -> bool {
+        let own_names = client.project.as_deref().and_then(|project| self.zone.project_names.get(project));
+        own_names.is_some_and(|names| names.contains(name))
+    }
+
     /// The addresses of the best hosts with a name: those in the client's project, then by network, then by kind.
     fn addresses(&self, client: &Client, name: &str, only: Option<&str>) -> Option<Vec<IpAddr>> {
         let networks =
             self.networks(client).filter(|(network, _)| only.is_none_or(|only| network.name == only));
         let (mut best, mut ips) = (None, Vec::new());
-        let own_names = client.project.as_deref().and_then(|project| self.zone.project_names.get(project));
-        let is_own_name = own_names.is_some_and(|names| names.contains(name));
+        let is_own_name = self.is_of_project(client, name);
         for (order, (network, index)) in networks.enumerate() {
             for host in with_key(&network.hosts, &index.by_name, |host| &host.names, |own| (**own).cmp(name))
             {

@@ -19,15 +19,23 @@ use overlay_common::dns::BURST;
 use overlay_host::tap;
 use overlay_util::heap;
 use rustix::{
+    fs::inotify,
     process::{Resource, Rlimit, getrlimit, setrlimit},
     thread::{CapabilitySet, CapabilitySets},
 };
-use tokio::{io::unix::AsyncFd, select, sync::Semaphore, task::JoinSet, time::sleep};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    select,
+    sync::Semaphore,
+    task::JoinSet,
+    time::sleep,
+};
 
 use crate::{
     forward::{MAX_IN_FLIGHT, Outages, forward, resolvers},
     frame,
     podman::{Bridge, bridge_files},
+    sandboxes::Sandboxes,
     server::{Query, Server},
     zone::{ZONE_FILE, Zone},
 };
@@ -48,7 +56,8 @@ const BATCH_BYTES: usize = 16 * CLIENT_BATCH_BYTES;
 /// Longer frames are cut, and so ignored.
 const MAX_FRAME_BYTES: usize = 2048;
 
-/// Runs the server until the agent removes its zone. With `is_upgrade`, standard input is the device.
+/// Runs the server until the agent removes its zone. With `is_upgrade`, standard input is the device, and standard output
+/// has the sockets of the sandboxes.
 pub fn serve(run_dir: &Path, is_upgrade: bool) -> Result<()> {
     let zone_path = run_dir.join(ZONE_FILE);
     if !zone_path.exists() {
@@ -102,6 +111,7 @@ struct Process {
     /// By the ports of the clients with forwarded queries.
     in_flight: BTreeMap<u32, Arc<Semaphore>>,
     outages: Outages,
+    sandboxes: Sandboxes,
 }
 
 impl Process {
@@ -118,10 +128,14 @@ impl Process {
             forwards,
             in_flight: BTreeMap::new(),
             outages: Outages::default(),
+            sandboxes: Sandboxes::new(run_dir),
         }
     }
 
     async fn run(mut self, mut inherited: Option<File>) -> Result<()> {
+        if inherited.is_some() {
+            self.sandboxes.inherit();
+        }
         while self.reload(Instant::now()) {
             // Another server may have the device, or the agent may have to create it again.
             match inherited.take().map_or_else(tap::attach, |device| Ok(Some(device))) {
@@ -142,7 +156,11 @@ impl Process {
     async fn serve(&mut self, device: AsyncFd<File>) -> io::Result<()> {
         tracing::info!(version = env!("CARGO_PKG_VERSION"), "serving DNS");
         let mut ticked = Instant::now();
+        let changes =
+            watch(&self.run_dir).inspect_err(|error| tracing::warn!(%error, "cannot watch the zone")).ok();
+        self.sandboxes.follow(self.server.zone());
         loop {
+            let zone = self.zone;
             let pause = if self.server.has_no_timers() { IDLE_INTERVAL } else { TICK_INTERVAL };
             let batch = select! {
                 ready = device.readable() => {
@@ -159,6 +177,11 @@ impl Process {
                     }
                     Vec::new()
                 }
+                () = self.sandboxes.receive() => Vec::new(),
+                Some(()) = changed(changes.as_ref()) => {
+                    self.checked = None;
+                    Vec::new()
+                }
                 // A device that is deleted does not become readable.
                 () = sleep(pause) => read_batch(device.get_ref())?.0,
             };
@@ -166,6 +189,10 @@ impl Process {
             if !self.reload(now) {
                 return Ok(());
             }
+            if self.zone != zone {
+                self.sandboxes.follow(self.server.zone());
+            }
+            self.sandboxes.deliver(&mut self.server, now);
             for frame in batch {
                 self.server.receive(&frame, now);
             }
@@ -175,8 +202,8 @@ impl Process {
             }
             self.flush(device.get_ref());
             self.upgrade(device.get_ref(), now);
-            // Under a flood the device is always readable, and forwarded queries need their turn.
-            if !self.forwards.is_empty() {
+            // Under a flood the device is always readable, and the tasks need their turn.
+            if !(self.forwards.is_empty() && self.server.zone().sandboxes.is_empty()) {
                 tokio::task::yield_now().await;
             }
         }
@@ -185,6 +212,12 @@ impl Process {
     fn flush(&mut self, mut device: &File) {
         for frame in self.server.frames.drain(..) {
             let _lost_like_any_packet = device.write(&frame);
+        }
+        for (ticket, response) in self.server.responses.drain(..) {
+            self.sandboxes.respond(ticket, response);
+        }
+        for query in self.server.relays.drain(..) {
+            self.forwards.spawn(self.sandboxes.relay(query));
         }
         self.in_flight.retain(|_, permits| Arc::strong_count(permits) > 1);
         for (query, resolvers) in self.server.forwards.drain(..) {
@@ -239,23 +272,43 @@ impl Process {
 
     /// Executes the agent's program, which gets the device with the queries that are queued in it.
     fn upgrade(&mut self, device: &File, now: Instant) {
-        let is_due =
-            self.outdated_since.is_some_and(|since| self.server.is_idle() || now >= since + DRAIN_TIMEOUT);
+        let is_due = self.outdated_since.is_some_and(|since| {
+            self.server.is_idle() && self.sandboxes.is_idle() || now >= since + DRAIN_TIMEOUT
+        });
         let Some(program) = self.server.zone().program.as_ref().filter(|_| is_due) else { return };
-        let error = match device.try_clone() {
-            Ok(device) => {
+        let error = match device.try_clone().and_then(|device| Ok((device, self.sandboxes.stash()?))) {
+            Ok((device, stash)) => {
                 let mut command = Command::new(&program.path);
                 command
                     .args(["dns", "serve", "--upgrade", "--run-dir"])
                     .arg(&self.run_dir)
                     .stdin(device)
+                    .stdout(stash)
                     .exec()
             }
             Err(error) => error,
         };
         tracing::warn!(%error, "cannot run {}; this version stays", program.path.display());
+        // The stash would keep the sockets of removed containers open.
+        self.sandboxes.inherit();
         self.outdated_since = None;
     }
+}
+
+/// Watches for a new zone, because the start of a container waits until its sandbox is served.
+fn watch(run_dir: &Path) -> io::Result<AsyncFd<File>> {
+    let watch = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
+    inotify::add_watch(&watch, run_dir, inotify::WatchFlags::MOVED_TO)?;
+    tap::register(watch.into())
+}
+
+/// Waits until a file is replaced; `None` without a watch.
+async fn changed(watch: Option<&AsyncFd<File>>) -> Option<()> {
+    watch?
+        .async_io(Interest::READABLE, |mut events| events.read(&mut [0; MAX_FRAME_BYTES]))
+        .await
+        .ok()
+        .map(drop)
 }
 
 fn read_zone(path: &Path) -> Result<Zone> {

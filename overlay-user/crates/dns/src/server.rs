@@ -6,15 +6,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::{
+    op::{Header, Message, ResponseCode},
+    serialize::binary::BinDecodable as _,
+};
 
 use crate::{
     answer::{Answer, Request, encode, shorten},
-    frame::{self, Payload, Peer},
+    frame::{self, Payload, Peer, Ticket},
     names::Names,
     refusal::Refusal,
     tcp::Connections,
-    zone::Zone,
+    zone::{Client, Zone},
 };
 
 /// How long a query waits for the zone to know its container. Resolvers retry after 4 s or more.
@@ -42,6 +45,10 @@ pub(crate) struct Server {
     pub(crate) frames: Vec<Vec<u8>>,
     /// The queries to forward, each with the resolvers that its client may use. Each must come back to `forwarded`.
     pub(crate) forwards: Vec<(Query, Vec<SocketAddr>)>,
+    /// The queries for Docker's resolver in their sandboxes. Each must come back to `forwarded` too.
+    pub(crate) relays: Vec<Query>,
+    /// The responses for sandboxes. Each ticket is listed once, also if its query gets no response.
+    pub(crate) responses: Vec<(Ticket, Option<Vec<u8>>)>,
 }
 
 /// A query that has no response yet.
@@ -51,6 +58,8 @@ pub(crate) struct Query {
     pub(crate) is_tcp: bool,
     pub(crate) bytes: Vec<u8>,
     request: Request,
+    /// Our response, which applies unless Docker's resolver has an answer.
+    fallback: Option<Box<Message>>,
 }
 
 impl Server {
@@ -104,15 +113,22 @@ impl Server {
     }
 
     /// Passes on the response of another server; `None` if none has responded.
-    pub(crate) fn forwarded(&mut self, query: Query, response: Option<Vec<u8>>, now: Instant) {
+    pub(crate) fn forwarded(&mut self, mut query: Query, response: Option<Vec<u8>>, now: Instant) {
         self.end_wait(&query.peer);
+        let has_answer =
+            |bytes: &Vec<u8>| Header::from_bytes(bytes).is_ok_and(|header| header.counts.answers > 0);
+        if let Some(fallback) = query.fallback.take()
+            && !response.as_ref().is_some_and(has_answer)
+        {
+            return self.respond(&query, *fallback, now);
+        }
         match response {
             Some(bytes) => {
                 self.send(query.peer, query.is_tcp, shorten(bytes, self.limit(&query), &query.request), now);
             }
             None => self.respond(&query, query.request.fail(ResponseCode::ServFail), now),
         }
-        if query.is_tcp {
+        if query.is_tcp && query.peer.ticket.is_none() {
             self.serve_connection(query.peer, now);
         }
     }
@@ -124,11 +140,15 @@ impl Server {
         self.connections.transmit(&peer, now, &mut self.frames);
     }
 
-    fn accept(&mut self, peer: Peer, is_tcp: bool, bytes: Vec<u8>, now: Instant) {
+    pub(crate) fn accept(&mut self, peer: Peer, is_tcp: bool, bytes: Vec<u8>, now: Instant) {
         match Request::parse(&bytes) {
-            Ok(request) if self.is_known(&peer) => self.answer(Query { peer, is_tcp, bytes, request }, now),
+            Ok(request) if self.is_known(&peer) => {
+                self.answer(Query { peer, is_tcp, bytes, request, fallback: None }, now)
+            }
             Ok(request) => {
-                if let Some(query) = self.begin_wait(Query { peer, is_tcp, bytes, request }, now) {
+                if let Some(query) =
+                    self.begin_wait(Query { peer, is_tcp, bytes, request, fallback: None }, now)
+                {
                     self.early.push_back((now, query));
                 }
             }
@@ -149,7 +169,14 @@ impl Server {
         };
         // Not a counter: a client that alternates A and AAAA would get only every other address first.
         self.turn = self.turn.wrapping_mul(0x2c92_77b5).wrapping_add(1);
+        let is_in_sandbox = query.peer.ticket.is_some();
         match query.request.answer(&self.names, client, self.turn >> 16) {
+            Answer::Respond(response) if is_in_sandbox && self.may_be_shadowed(client, &query.request) => {
+                self.relay(Query { fallback: Some(Box::new(response)), ..query }, now);
+            }
+            Answer::Forward(_) if is_in_sandbox && self.may_relay(client, &query.request) => {
+                self.relay(query, now)
+            }
             Answer::Respond(response) => self.respond(&query, response, now),
             Answer::Forward(_) if client.has_next_resolver => {
                 self.respond(&query, query.request.fail(ResponseCode::ServFail), now);
@@ -170,6 +197,28 @@ impl Server {
                     self.respond(&query, response, now);
                 }
             },
+        }
+    }
+
+    /// A name in a bridge of the container wins over that name in another project.
+    fn may_be_shadowed(&self, client: &Client, request: &Request) -> bool {
+        client.has_foreign_network
+            && request.bare_name().is_some_and(|name| !self.names.is_of_project(client, &name))
+    }
+
+    /// Whether Docker's resolver may get a query. It asks the host's resolvers from the host, where no policy applies, but it asks
+    /// the servers of `dns:` from the container. Only Docker's resolver knows the names in another driver's network.
+    fn may_relay(&self, client: &Client, request: &Request) -> bool {
+        let is_allowed =
+            |resolver: &SocketAddr| client.resolvers.iter().any(|path| path.allows(resolver.ip()));
+        client.has_next_resolver
+            || client.has_foreign_network && request.bare_name().is_some()
+            || self.resolvers.iter().all(is_allowed)
+    }
+
+    fn relay(&mut self, query: Query, now: Instant) {
+        if let Some(query) = self.begin_wait(query, now) {
+            self.relays.push(query);
         }
     }
 
@@ -199,7 +248,9 @@ impl Server {
     }
 
     fn send(&mut self, peer: Peer, is_tcp: bool, message: Option<Vec<u8>>, now: Instant) {
-        if is_tcp {
+        if let Some(ticket) = peer.ticket {
+            self.responses.push((ticket, message));
+        } else if is_tcp {
             self.connections.respond(&peer, message, now);
         } else {
             self.frames.extend(message.and_then(|message| peer.datagram(&message)));

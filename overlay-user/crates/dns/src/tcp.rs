@@ -18,14 +18,14 @@ use smoltcp::{
 use crate::frame::Peer;
 
 /// Limits on the connections of one client, and of all.
-const MAX_OF_CLIENT: usize = 64;
+pub(crate) const MAX_OF_CLIENT: usize = 64;
 const MAX_CONNECTIONS: usize = 256;
 /// The size of a socket's buffers, and so the limit for a query.
-const BUFFER_BYTES: usize = 4096;
+pub(crate) const BUFFER_BYTES: usize = 4096;
 /// How many queries of a connection may wait for a response.
 const MAX_PENDING: usize = 16;
 /// A connection is reset after this long without a complete query or a response.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All connections.
 #[derive(Default)]

@@ -19,6 +19,8 @@ pub use self::build::Attached;
 pub const ZONE_FILE: &str = "dns.json";
 /// The file in the run directory to which a server logs if the agent has started it.
 pub const LOG_FILE: &str = "dns.log";
+/// The agent's datagram socket in the run directory. The server sends it the path of a sandbox, with a socket for the reply.
+pub const SOCKET_FILE: &str = "dns.sock";
 
 /// The names that this node's containers may look up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,9 +32,22 @@ pub struct Zone {
     pub resolv_conf: PathBuf,
     /// The names of each local Compose project, also those that no running container has.
     pub project_names: BTreeMap<String, BTreeSet<String>>,
+    /// The containers in which the server takes the place of Docker's resolver, by the paths of their network namespaces.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sandboxes: BTreeMap<PathBuf, Sandbox>,
     pub(crate) networks: Vec<Network>,
     /// By the interface index of their ports.
     pub(crate) clients: BTreeMap<u32, Client>,
+}
+
+/// The network namespace of a Docker container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sandbox {
+    /// The IDs of the endpoints for which the driver has requested the server.
+    pub endpoints: BTreeSet<String>,
+    /// The port and the address of the endpoint whose network Docker would search first.
+    pub(crate) client: Option<(u32, IpAddr)>,
 }
 
 /// An executable.
@@ -90,6 +105,9 @@ pub(crate) struct Client {
     pub(crate) own_resolvers: Vec<IpAddr>,
     /// Whether it asks another server after SERVFAIL.
     pub(crate) has_next_resolver: bool,
+    /// Whether its container is in a network of another driver too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_foreign_network: bool,
     /// Whether its container is not known yet.
     pub(crate) is_starting: bool,
     /// The resolvers that it may use, by each of its container's paths out. Empty without egress.

@@ -9,9 +9,9 @@ use ipnet::IpNet;
 use overlay_api::{
     client::{Client, ClientError, TIMEOUT, segment},
     types::{
-        EndpointAdd, EndpointInfo, EndpointLabels, FlowList, LabelledEndpoint, Lease, Leased, NetworkHold,
-        NetworkInfo, NetworkLabel, NewNetwork, NodeInfo, Notes, PolicyCreate, PolicyInfo, PortsPublish,
-        PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
+        EndpointAdd, EndpointInfo, EndpointLabels, EndpointResolver, FlowList, LabelledEndpoint, Lease,
+        Leased, NetworkHold, NetworkInfo, NetworkLabel, NewNetwork, NodeInfo, Notes, PolicyCreate,
+        PolicyInfo, PortsPublish, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
     },
 };
 use tokio::time::{Instant, sleep};
@@ -75,6 +75,8 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     ) -> impl Future<Output = Result<EndpointInfo, AgentError>> + Send;
     /// Sets the host ports published for an endpoint, once its egress is ready.
     fn publish(&self, id: &str, ports: &PortsPublish) -> impl Future<Output = Result<(), AgentError>> + Send;
+    /// Has the DNS server answer at 127.0.0.11 in an endpoint's network namespace.
+    fn serve_resolver(&self, id: &str, netns: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// Whether an endpoint has host ports.
     fn has_ports(&self, id: &str) -> impl Future<Output = Result<bool, AgentError>> + Send;
     /// Sets the name of an endpoint's container.
@@ -295,6 +297,14 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
         self.call(|client| async move { client.post(path, ports, &[], BLOCKING_TIMEOUT).await })
             .await
             .map(|_: EndpointInfo| ())
+    }
+
+    async fn serve_resolver(&self, id: &str, netns: &str) -> Result<(), AgentError> {
+        let path = &format!("{}/resolver", endpoint_path(id));
+        let request = &EndpointResolver::new(netns.to_owned());
+        self.call(|client| async move { client.post(path, request, &[], BLOCKING_TIMEOUT).await })
+            .await
+            .map(|_: EndpointResolver| ())
     }
 
     async fn has_ports(&self, id: &str) -> Result<bool, AgentError> {

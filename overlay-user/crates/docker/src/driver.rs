@@ -5,6 +5,7 @@
 
 mod allocation;
 mod conflicts;
+mod deferred;
 mod endpoint;
 mod engine_state;
 mod guard;
@@ -30,6 +31,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_api::types::NewNetwork;
 
+pub(super) use self::deferred::{is_placeholder, placeholder};
 #[cfg(feature = "decoders")]
 pub(super) use self::network::network_of;
 use self::{problems::Problems, rejoin::Rejoins};

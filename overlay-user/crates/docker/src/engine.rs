@@ -5,6 +5,7 @@ pub(super) mod api;
 mod checkpoints;
 mod containers;
 mod daemon;
+mod failed_start;
 mod inspect;
 mod locks;
 mod membership;

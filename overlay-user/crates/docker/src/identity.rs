@@ -33,6 +33,8 @@ pub(super) struct Place<'p> {
     has_foreign_egress: bool,
     /// Whether the network's containers may not reach each other.
     is_isolating: bool,
+    /// Whether our DNS server takes the place of Docker's resolver in the container.
+    has_our_resolver: bool,
     aliases: &'p [String],
     settings: &'p Settings,
     /// The engine's own `dns`.
@@ -60,6 +62,8 @@ impl<'p> Place<'p> {
             has_egress: own.create.egress,
             has_foreign_egress: unenforced::has_foreign_egress(container, stored, &view.networks),
             is_isolating: own.honoured.contains_key(ICC),
+            has_our_resolver: own.create.dns
+                && stored.deferred.contains_key(&stored.endpoints.get(id)?.network),
             aliases: &container.attachment(id)?.aliases,
             settings: container.settings.as_ref()?,
             default_servers: &view.daemon.dns,
@@ -156,7 +160,8 @@ pub(super) fn of(container: &Container, place: &Place<'_>) -> (Identity, Vec<Pro
         let rules = PolicyText { deny_from: all.clone(), deny_to: all, audit, ..PolicyText::default() };
         Identity { rules: Some(rules), publish: Vec::new(), ..identity.clone() }
     });
-    let asks_dockerd = container.settings.as_ref().is_some_and(|settings| settings.servers.is_empty());
+    let asks_dockerd = !place.has_our_resolver
+        && container.settings.as_ref().is_some_and(|settings| settings.servers.is_empty());
     if let Some(rules) =
         identity.rules.as_ref().filter(|_| asks_dockerd && place.is_primary && place.has_egress)
     {
@@ -241,6 +246,7 @@ mod tests {
                 has_egress: false,
                 has_foreign_egress: false,
                 is_isolating: false,
+                has_our_resolver: false,
                 aliases: &[],
                 settings: &Settings::default(),
                 default_servers: &[],

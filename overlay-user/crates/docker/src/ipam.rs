@@ -6,21 +6,19 @@
 
 #[cfg(test)]
 mod tests;
+mod wire;
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv6Addr},
-};
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkInfo;
 use overlay_util::words::{list, quoted};
 use rustix::rand::{GetRandomFlags, getrandom};
-use serde::{Deserialize, Serialize};
 
+pub(super) use self::wire::{Address, Pool, PoolId, PoolRequest, RequestPool};
 use super::{
     agent::{AgentApi, AgentError},
-    driver::{Driver, DriverError, Scope, driver_error},
+    driver::{Driver, DriverError, Scope, driver_error, is_placeholder, placeholder},
     identity::shortened,
     store::Network,
     subnets::{free_subnet, unique_local},
@@ -39,67 +37,6 @@ const CONTAINER: &str = "com.docker.network.endpoint.name";
 const MAX_ATTEMPTS: usize = 1024;
 /// Minimum number of random bits in an IPv6 address: a million addresses then collide once in four thousand times.
 const MIN_RANDOM_BITS: u8 = 52;
-
-/// `RequestPool`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct RequestPool {
-    pub(super) pool: String,
-    pub(super) sub_pool: String,
-    #[serde(deserialize_with = "super::wire::or_default")]
-    pub(super) options: BTreeMap<String, String>,
-    pub(super) v6: bool,
-}
-
-/// The response to `RequestPool`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Pool {
-    #[serde(rename = "PoolID")]
-    pub(super) pool_id: String,
-    pub(super) pool: String,
-}
-
-/// `RequestAddress`, `ReleaseAddress`, `ReleasePool`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct PoolRequest {
-    #[serde(rename = "PoolID")]
-    pub(super) pool_id: String,
-    pub(super) address: String,
-    #[serde(deserialize_with = "super::wire::or_default")]
-    pub(super) options: BTreeMap<String, String>,
-}
-
-/// The response to `RequestAddress`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Address {
-    pub(super) address: String,
-}
-
-/// A parsed pool ID: `OWNER POOL [SUBPOOL]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PoolId {
-    /// The cluster network, empty if unknown; in a swarm, the owner ID in `Allocations`.
-    owner: String,
-    pool: IpNet,
-    range: Option<IpNet>,
-}
-
-impl PoolId {
-    pub(super) fn text(&self) -> String {
-        let range = self.range.map(|range| format!(" {range}")).unwrap_or_default();
-        format!("{} {}{range}", self.owner, self.pool)
-    }
-
-    pub(super) fn read(text: &str) -> Option<Self> {
-        let mut words = text.split(' ');
-        let (owner, pool) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
-        let range = words.next().map(|range| range.parse().ok());
-        Some(Self { owner, pool, range: if let Some(range) = range { Some(range?) } else { None } })
-    }
-}
 
 impl<A: AgentApi> Driver<A> {
     /// Returns the requested pool, or the cluster network's subnet.
@@ -120,15 +57,15 @@ impl<A: AgentApi> Driver<A> {
                 self.set_pool_name(pool, name);
                 PoolId { owner: name.clone(), pool, range }
             }
-            (Scope::Cluster, None) => {
-                let pool = pool.ok_or_else(|| {
-                    let family = if request.v6 { "IPv6" } else { "IPv4" };
-                    DriverError::Refused(format!(
-                        "the network has no {family} subnet; give it one with --subnet or, in a Compose file, under ipam.config"
-                    ))
-                })?;
-                PoolId { owner: self.network_with(pool).await?, pool, range }
-            }
+            (Scope::Cluster, None) => match pool {
+                Some(pool) if !is_placeholder(pool) => {
+                    PoolId { owner: self.network_with(pool).await?, pool, range }
+                }
+                _ => {
+                    let (pool, gateway) = placeholder(request.v6, u32::from_be_bytes(random()?));
+                    PoolId { owner: gateway.to_string(), pool, range: None }
+                }
+            },
         };
         if self.scope() == Scope::Swarm {
             self.update(|content| {
@@ -148,7 +85,12 @@ impl<A: AgentApi> Driver<A> {
     }
 
     /// The pool of a network of the cluster.
-    async fn pool_of(&self, name: &str, pool: Option<IpNet>, v6: bool) -> Result<IpNet, DriverError> {
+    pub(super) async fn pool_of(
+        &self,
+        name: &str,
+        pool: Option<IpNet>,
+        v6: bool,
+    ) -> Result<IpNet, DriverError> {
         let network = match self.agent().network(name).await {
             Ok(network) => network,
             Err(AgentError::Missing(_)) => {
@@ -210,15 +152,21 @@ impl<A: AgentApi> Driver<A> {
 
     /// Allocates an address from a pool: the requested one, the gateway's, or a free one.
     pub(super) async fn request_address(&self, request: PoolRequest) -> Result<Address, DriverError> {
-        let id = PoolId::read(&request.pool_id).ok_or_else(|| unknown_pool(&request.pool_id))?;
+        let mut id = PoolId::read(&request.pool_id).ok_or_else(|| unknown_pool(&request.pool_id))?;
         let is_gateway = request.options.get(TYPE.0).is_some_and(|kind| kind == TYPE.1);
+        if self.scope() == Scope::Cluster && is_placeholder(id.pool) {
+            if is_gateway {
+                return Ok(Address { address: format!("{}/{}", id.owner, id.pool.prefix_len()) });
+            }
+            (id.owner, id.pool) = self.resolve_placeholder(&id.owner).await?;
+        }
         let is_allocator = request.options.contains_key(ALLOCATOR);
         if request.address.is_empty() && !is_gateway {
             // An address is leased from its network.
             self.create_allocated().await;
         }
         let ip = match (request.address.as_str(), is_gateway) {
-            ("", true) => self.gateway_of(&id).await?,
+            ("", true) => self.gateway_of(&id.owner, id.pool).await?,
             ("", false) if is_allocator => self.allocator_address(&id).await?,
             ("", false) => self.free_address(&id, request.options.get(CONTAINER).cloned()).await?,
             (given, _) => given
@@ -253,16 +201,16 @@ impl<A: AgentApi> Driver<A> {
     }
 
     /// The gateway that a cluster network has or will get.
-    async fn gateway_of(&self, id: &PoolId) -> Result<IpAddr, DriverError> {
-        let network = match (self.scope(), id.owner.as_str()) {
+    pub(super) async fn gateway_of(&self, network: &str, pool: IpNet) -> Result<IpAddr, DriverError> {
+        let network = match (self.scope(), network) {
             (Scope::Swarm, _) | (Scope::Cluster, "") => None,
             (Scope::Cluster, name) => self.agent().network(name).await.ok(),
         };
         let gateways = network.into_iter().flat_map(|network| network.gateways);
-        let known = gateways.filter_map(|ip| ip.parse().ok()).find(|ip| id.pool.contains(ip));
+        let known = gateways.filter_map(|ip| ip.parse().ok()).find(|ip| pool.contains(ip));
         // The first address of an IPv6 subnet is the subnet-router anycast address (RFC 4291 section 2.6.1).
-        let first = id.pool.hosts().find(|ip| ip.is_ipv4() || *ip != id.pool.network());
-        known.or(first).ok_or_else(|| exhausted(id.pool))
+        let first = pool.hosts().find(|ip| ip.is_ipv4() || *ip != pool.network());
+        known.or(first).ok_or_else(|| exhausted(pool))
     }
 
     /// Like `free_address`, but IPv4 in a network with the option `publish`, whichever pool the allocator tries first. A

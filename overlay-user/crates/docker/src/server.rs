@@ -75,7 +75,7 @@ fn router<A: AgentApi>(driver: Shared<A>) -> Router {
             &network("DeleteEndpoint"),
             done(|on: Shared<A>, request| async move { on.delete_endpoint(request).await }),
         )
-        .route(&network("Join"), verb(|on: Shared<A>, request| async move { on.join(&request) }))
+        .route(&network("Join"), verb(|on: Shared<A>, request| async move { on.join_sandbox(request).await }))
         // The device is removed with the endpoint, which is deleted next.
         .route(&network("Leave"), post(nothing))
         .route(

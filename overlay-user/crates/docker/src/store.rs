@@ -13,7 +13,7 @@ use overlay_model::{cluster::LabelHash, paths::state::DOCKER};
 use overlay_util::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
-use super::address_pools::Allocations;
+use super::{address_pools::Allocations, wire::CreateNetwork};
 
 /// A network that the engine has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +94,9 @@ pub(super) enum PendingDelete {
 #[serde(default)]
 pub(super) struct Content {
     pub(super) networks: BTreeMap<String, Network>,
+    /// The requests of the networks that were given no subnet. `networks` has such a network from its first container on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) deferred: BTreeMap<String, CreateNetwork>,
     pub(super) endpoints: BTreeMap<String, Endpoint>,
     #[serde(rename = "doomed")]
     pub(super) pending_deletes: Vec<PendingDelete>,

@@ -19,7 +19,7 @@ pub(super) const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 pub(super) const INTERNAL: &str = "com.docker.network.internal";
 
 /// A pool of addresses that the engine has for a network.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Pool {
     /// The address space that the pool belongs to.
@@ -48,7 +48,7 @@ pub(super) struct AllocateNetwork {
 }
 
 /// `CreateNetwork`, to every node that needs it.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct CreateNetwork {
     #[serde(rename = "NetworkID")]
@@ -105,7 +105,17 @@ pub(super) struct Interface {
     pub(super) mac_address: String,
 }
 
-/// `Join`, `Leave`, `DeleteEndpoint`, `EndpointOperInfo`.
+/// `Join`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Join {
+    #[serde(flatten)]
+    pub(super) endpoint: EndpointRequest,
+    /// The path of the container's network namespace.
+    pub(super) sandbox_key: String,
+}
+
+/// `Leave`, `DeleteEndpoint`, `EndpointOperInfo`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct EndpointRequest {

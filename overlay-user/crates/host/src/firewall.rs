@@ -18,6 +18,7 @@ mod canonical;
 mod chains;
 mod conntrack;
 mod deny;
+mod dns_redirect;
 mod docker_user;
 mod drops;
 mod exemptions;
@@ -43,6 +44,7 @@ mod watch;
 
 #[cfg(feature = "decoders")]
 pub(super) use self::batch::decode_digest;
+pub(crate) use self::dns_redirect::redirect_queries;
 use self::{
     batch::{ChainId, Contents},
     chains::{PUBLISHED, chains},

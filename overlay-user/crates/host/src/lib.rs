@@ -1,5 +1,6 @@
 //! The host's networking: devices, routes and neighbours (`netlink`), nftables (`firewall`), network namespaces (`netns`),
-//! host ports (`host_ports`), probes and taps in a container (`traffic`), the kernel's counters (`counters`) and its version (`version`).
+//! host ports (`host_ports`), the DNS sockets in a container (`resolver`),
+//! probes and taps in a container (`traffic`), the kernel's counters (`counters`) and its version (`version`).
 
 pub mod counters;
 mod deprecated;
@@ -9,6 +10,7 @@ pub mod host_ports;
 pub mod ipv6;
 pub mod netlink;
 pub mod netns;
+pub mod resolver;
 pub mod tap;
 pub mod traffic;
 pub mod version;

@@ -6,7 +6,8 @@
 mod helper;
 
 pub use self::helper::{
-    create_via_helper, helper, helper_create, helper_no_autoconf, no_autoconf_via_helper, reopen_via_helper,
+    create_via_helper, helper, helper_create, helper_no_autoconf, helper_resolver, no_autoconf_via_helper,
+    reopen_via_helper, resolver_via_helper,
 };
 use crate::netlink::socket::{Rtnl, RtnlError, check_route_socket};
 use rustix::{

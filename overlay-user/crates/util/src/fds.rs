@@ -11,7 +11,7 @@ use std::{
 };
 
 /// Maximum number of descriptors per message. The kernel closes any excess.
-const MAX_FDS: usize = 2;
+const MAX_FDS: usize = 8;
 
 /// Sends all of `bytes` in one message, and `fds` with them.
 pub fn send_with_fds(socket: impl AsFd, bytes: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {

@@ -2,26 +2,31 @@
 
 use std::{
     array,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use overlay_api::{
     queue::DetachQueue,
     runtime::RuntimeControl,
-    server::{ApiResult, Control as _},
+    server::{ApiError, ApiResult, Control as _},
     types::{AttachmentInfo, EndpointAdd, LabelledEndpoint},
 };
 use overlay_common::hash::fnv1a;
 use overlay_host::netns::NamespaceFds;
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
 
 use super::Handle;
 use crate::{
-    agent::{endpoints::choose_declared, health::Heartbeat},
+    agent::{Update, endpoints::choose_declared, health::Heartbeat},
     engine::EndpointSource,
 };
 
+/// How long a container waits for a DNS server that is starting.
+const RESOLVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the queue is read: a plugin may write to it just after the agent has started.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(2);
 /// Enough locks that unrelated requests seldom share one.
@@ -79,6 +84,32 @@ impl Handle {
 }
 
 impl RuntimeControl for Handle {
+    async fn serve_resolver(&self, id: String, netns: PathBuf) -> ApiResult<()> {
+        let id = self.find_endpoint(&id).await?;
+        if !netns.is_absolute() {
+            return Err(ApiError::invalid(
+                "the namespace has no absolute path; give one such as /run/docker/netns/ID",
+            ));
+        }
+        self.to_completion(|this| async move {
+            let mut agent = this.agent.lock().await;
+            // A network whose DNS was turned off leaves its names to Docker.
+            if !agent.state.network(id.network()).is_ok_and(|network| network.dns) {
+                return Ok(());
+            }
+            let opened = agent.dns.sandboxes.add(&id, netns);
+            agent.update(Update::Bindings).await;
+            drop(agent);
+            let result = timeout(RESOLVER_TIMEOUT, opened)
+                .await
+                .unwrap_or_else(|_| Err("the DNS server does not run".into()));
+            result.map_err(|why| {
+                ApiError::failed(format!("cannot serve the container's DNS: {why}; see `overlay status`"))
+            })
+        })
+        .await
+    }
+
     async fn attachments(&self) -> Vec<AttachmentInfo> {
         let agent = self.agent.lock().await;
         let all = agent.endpoints.bindings().attachments();

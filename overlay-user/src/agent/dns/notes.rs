@@ -23,7 +23,8 @@ impl Dns {
         let local = bindings.iter().filter_map(|(id, _)| cluster.endpoints.get(id));
         let mut local: Vec<_> = local.filter(|endpoint| has_dns(cluster, endpoint)).collect();
         let withheld = withheld_names(cluster, &local, &self.projects.all);
-        local.retain(|endpoint| endpoint.is_dockers());
+        let served: BTreeSet<_> = self.sandboxes.all().into_values().flat_map(|it| it.endpoints).collect();
+        local.retain(|endpoint| endpoint.is_dockers() && !served.contains(&endpoint.id().to_string()));
         incomplete(state)
             .chain(shadowed_services(cluster, &local))
             .chain(local_replicas(cluster, &local))

@@ -5,6 +5,7 @@ use std::{fs, net::IpAddr};
 use anyhow::{Context as _, Result};
 use overlay_api::types::{EndpointInfo, Problem};
 use overlay_dns::{Failure, Found, lookup};
+use overlay_host::resolver::DOCKER_RESOLVER;
 use tokio::net::lookup_host;
 
 use super::{
@@ -21,6 +22,8 @@ pub(super) struct Unresolved {
     pub(super) cause: Problem,
     /// The resolver, if it has not replied, so that the path to it is to be explained.
     pub(super) silent: Option<IpAddr>,
+    /// Whether the container has asked Docker's resolver.
+    pub(super) is_dockers: bool,
 }
 
 /// A name that has an address.
@@ -65,7 +68,7 @@ pub(super) async fn resolve(
     if !is_in_dns && fs::read_to_string("/etc/resolv.conf").is_ok_and(|text| text == resolv_conf.text) {
         let message = format!("{from} cannot resolve {name}: it has no resolver of its own");
         let cause = Problem::new(NOT_RESOLVED, message, "");
-        return Ok(Err(Unresolved { cause, silent: None }));
+        return Ok(Err(Unresolved { cause, silent: None, is_dockers: false }));
     }
     let ask = |is_v4| namespace.enter(|| Ok(lookup(resolv_conf.text.as_bytes(), name, is_v4, &prefers)));
     let Found { address, name: found, silent } = match ask(is_v4)? {
@@ -112,7 +115,11 @@ fn of_failure(failure: &Failure, from: &str, name: &str) -> Unresolved {
         }
     };
     let message = format!("{from} cannot resolve {name}: its resolver {resolver} {fault}");
-    Unresolved { cause: Problem::new(NOT_RESOLVED, message, remedy), silent }
+    Unresolved {
+        cause: Problem::new(NOT_RESOLVED, message, remedy),
+        silent,
+        is_dockers: *resolver == DOCKER_RESOLVER.ip(),
+    }
 }
 
 /// The first address of a name in a hosts file.

@@ -115,7 +115,13 @@ impl Client<'_> {
         found.stages.name = Stage::Failed(Some(why.clone()));
         // A fault of the connection is usually that of the lookup too.
         if found.is_reached() && has_dns {
+            let bypasses_ours = failure.is_dockers && path.network.dns;
             found.cause = self.follow_resolver(failure).await?.cause;
+            if bypasses_ours && let Some(gateway) = path.network.gateways.first() {
+                found.cause.fix = format!(
+                    "Docker's resolver knows only this host; list {gateway} first, as in `dns: {gateway}` or --dns {gateway}"
+                );
+            }
         } else if found.is_reached() {
             found.cause.message =
                 format!("{why}, and network {network} has no DNS; by address, {}", found.cause.message);
@@ -161,7 +167,7 @@ impl Client<'_> {
     }
 
     /// Explains a failed lookup, and the path to a resolver that does not reply.
-    async fn follow_resolver(&mut self, Unresolved { cause, silent }: Unresolved) -> Result<Explanation> {
+    async fn follow_resolver(&mut self, Unresolved { cause, silent, .. }: Unresolved) -> Result<Explanation> {
         let stages = Stages { name: Stage::Failed(None), ..Stages::of(&cause) };
         if let Some(resolver) = silent {
             let mut found = self.follow(&resolver.to_string(), Probe::Udp(overlay_common::dns::PORT)).await?;

@@ -67,11 +67,16 @@ impl Side {
 
     fn file(self, seed: u64) -> Value {
         let (mut random, mut file) = (Random::new(seed), json!({ "name": self.project() }));
+        // The other files have the two-line form.
+        let has_subnets = seed.is_multiple_of(2);
         let mut chance = |one_in| random.below(one_in) == 0;
         for (index, name) in NETWORKS.into_iter().enumerate() {
             let is_internal = index == 0 && chance(2);
             let config = json!({ "subnet": self.address(index, 0) + "/24", "ip_range": self.address(index, 0) + "/25", "gateway": self.address(index, 1) });
-            let mut network = json!({ "internal": is_internal, "ipam": { "config": [config] } });
+            let mut network = json!({ "internal": is_internal });
+            if has_subnets {
+                network["ipam"]["config"] = json!([config]);
+            }
             for (key, value) in [
                 ("bridge.host_binding_ipv4", "127.0.0.1"),
                 ("bridge.enable_icc", "false"),
@@ -83,6 +88,8 @@ impl Side {
             }
             if self == Self::Ours {
                 (network["driver"], network["ipam"]["driver"]) = (DRIVER.into(), DRIVER.into());
+            }
+            if self == Self::Ours && has_subnets {
                 for (key, value) in
                     [("network", name), ("dns", "true"), ("publish", &(!is_internal).to_string())]
                 {
@@ -99,7 +106,7 @@ impl Side {
             let is_single = index + 1 < SERVICES.len();
             for network in &joined {
                 let mut own = json!({ "aliases": [format!("{name}-{}", NETWORKS[*network])] });
-                if is_single && chance(3) {
+                if is_single && chance(3) && has_subnets {
                     own["ipv4_address"] = self.address(*network, 200 + index).into();
                 }
                 service["networks"][NETWORKS[*network]] = own;
@@ -108,7 +115,7 @@ impl Side {
                 let address = if chance(4) { "127.0.0.1:" } else { "" };
                 service["ports"] = json!([format!("{address}{}:80", self.port(index))]);
             }
-            if self == Self::Ours {
+            if self == Self::Ours && has_subnets {
                 // Our server prefers the network in which it is asked, and Docker's one that is not internal.
                 let is_internal =
                     |network: &&usize| file["networks"][NETWORKS[**network]]["internal"] == true;

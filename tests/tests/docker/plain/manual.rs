@@ -18,7 +18,7 @@ fn the_commands_of_the_manual_work() -> Result<()> {
     site.write_compose(&example())?;
     site.sh(1, "docker compose up -d db").and_then(|_| site.sh(0, "docker compose up -d web"))?;
 
-    let [serve, create, network, select, labels, gc] = blocks(&page("docs/docker.md"));
+    let [serve, create, network, _example, select, labels, gc] = blocks(&page("docs/docker.md"));
     assert_eq!(serve, "overlay docker serve\n", "the lab runs this");
     for host in [0, 1] {
         site.sh(host, &create)?;
@@ -46,7 +46,9 @@ fn the_commands_of_the_manual_work() -> Result<()> {
     site.prints(1, "docker exec www timeout 2 wget -qO- http://api", "10.61.0.")?;
     until_outside_client(&site)?;
     site.hosts.lab.engines.iter().try_for_each(|engine| wait_reported(engine, "problems", &[]))?;
-    shortest_file(&site, &network).context("the shortest file")?;
+    shortest_file(&site, &network, "short_default").context("the shortest file")?;
+    let with_subnet = network.replace("ipam: {", "ipam: { config: [{ subnet: 10.62.0.0/24 }],");
+    shortest_file(&site, &with_subnet, "net-10-62-0-0-24").context("the shortest file with a subnet")?;
     variations(&site).context("variations")?;
     addresses(&site).context("addresses")?;
     resolver_settings(&site).context("resolver settings")?;
@@ -65,15 +67,15 @@ fn until_outside_client(site: &ComposeLab) -> Result<()> {
 }
 
 /// The network ends with its last engine.
-fn shortest_file(site: &ComposeLab, network: &str) -> Result<()> {
+fn shortest_file(site: &ComposeLab, network: &str, name: &str) -> Result<()> {
     site.write_compose(&format!(
         "name: short\nservices:\n  a: {{ image: redis }}\n  b: {{ image: nginx, depends_on: [a] }}\n{network}"
     ))?;
     site.sh(0, "docker compose up -d a")?;
     site.sh(1, "docker compose up -d --no-deps b")?;
-    site.prints(0, "overlay endpoint list | grep -c '^net-10-62-0-0-24.*short/'", "2")?;
+    site.prints(0, &format!("overlay endpoint list | grep -c '^{name}.*short/'"), "2")?;
     [0, 1].into_iter().try_for_each(|host| site.sh(host, "docker compose down -t 0").map(drop))?;
-    site.prints(0, "overlay network show net-10-62-0-0-24 2>&1 || true", "there is no network")
+    site.prints(0, &format!("overlay network show {name} 2>&1 || true"), "there is no network")
 }
 
 fn variations(site: &ComposeLab) -> Result<()> {

@@ -55,7 +55,7 @@ fn vpn(site: &ComposeLab) -> Result<()> {
 }
 
 fn twins(site: &ComposeLab) -> Result<()> {
-    site.write_compose(&example())?;
+    site.write_compose(&example().replace("overlay.allow-from", "unused"))?;
     site.sh(1, "docker compose -p prod up -d web")?;
     site.sh(0, "docker compose -p staging up -d db")?;
     has_no_notes(site)?;

@@ -9,7 +9,7 @@ use overlay_lab::{
 };
 use overlay_manual::{blocks, hosts_of, page, section};
 
-use super::{ComposeLab, RESOLVER, example};
+use super::{ComposeLab, RESOLVER, two_line_example};
 use crate::{
     cli::{is_ours, wait_reported},
     standalone::Standalone,
@@ -80,7 +80,10 @@ fn plain_hosts_and_then_compose() -> Result<()> {
     let [plain] = blocks(&section(&page("README.md"), "### Plain hosts"));
     let [file, compose] = blocks(&section(&page("README.md"), "### Docker Compose"));
     ensure!(
-        plain.lines().count() <= 10 && !plain.contains('&') && !compose.contains('&') && file == example()
+        plain.lines().count() <= 10
+            && !plain.contains('&')
+            && !compose.contains('&')
+            && file == two_line_example()
     );
     let site = ComposeLab::on(Standalone::without_overlay("readme")?, "readme")?;
     let first = site.engine(0)?;
@@ -103,8 +106,9 @@ fn plain_hosts_and_then_compose() -> Result<()> {
     type_in(&site, &compose)?;
     let ping = "sh -c '(echo PING; sleep 1) | timeout 2 nc db 6379'";
     site.prints(0, &format!("docker compose exec web {ping}"), "PONG")?;
-    let other = format!("docker run --rm --network shop_default --dns 10.60.0.1 nginx {ping}");
+    let other = format!("docker run --rm --network shop_default nginx {ping}");
     site.sh(0, &other).err().context("the label has no effect")?;
+    site.prints(0, "overlay endpoint list | grep -c shop/db", "1")?;
     is_published(&site, 0, 8080)?;
     check_plain_hosts(&site).context("beside Compose")
 }

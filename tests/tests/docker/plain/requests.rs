@@ -35,7 +35,7 @@ fn nothing_is_ignored_in_silence() -> Result<()> {
     )
 }
 
-/// Writes the README's file with a further option of its network.
+/// Writes the manual's file with a further option of its network.
 fn with_option(site: &ComposeLab, option: &str) -> Result<()> {
     site.write_compose(&example().replace("network: shop,", &format!("network: shop, {option},")))
 }
@@ -174,16 +174,11 @@ fn ipv6_clients(site: &ComposeLab) -> Result<()> {
 }
 
 fn dual_stack(site: &ComposeLab) -> Result<()> {
-    let client = &site.hosts.lab.underlay.netns;
-    site.sh(
-        0,
-        "echo 0 > /proc/sys/net/ipv6/conf/all/forwarding; ip address add 2001:db8::1/64 dev eth0 nodad",
-    )?;
-    client.run(&[
-        "sh",
-        "-c",
-        "ip address add 2001:db8::2/64 nodad dev $(ip -o address show to 10.77.0.254 | cut -d' ' -f2)",
-    ])?;
+    let addresses = |verb: &str| {
+        let change = |host| site.sh(host, &format!("ip address {verb} 2001:db8::1{host}/64 dev eth0 nodad"));
+        change(0).and_then(|_| change(1))
+    };
+    site.sh(0, "echo 0 > /proc/sys/net/ipv6/conf/all/forwarding")?;
     site.hosts.network_create(
         0,
         "dual",
@@ -191,10 +186,11 @@ fn dual_stack(site: &ComposeLab) -> Result<()> {
         &["-o", "publish", "--ipv6", "--subnet", "fd00:61::/64"],
     )?;
     site.sh(0, "docker run -d --name web --network dual -p 8080:80 nginx busybox httpd -f -h /etc")?;
-    let fetch = format!("{FETCH} http://[2001:db8::1]:8080/passwd");
-    until("the port is open", CONVERGE_TIMEOUT, || client.run(&["sh", "-c", &fetch]))?;
+    addresses("add")?;
+    let fetched = site.prints(1, &format!("{FETCH} http://[2001:db8::10]:8080/passwd"), "root");
+    addresses("del").and(fetched)?;
     wait_reported(site.engine(0)?, "problems", &[])?;
-    site.sh(0, "docker rm -f web; docker network rm dual; ip address del 2001:db8::1/64 dev eth0")?;
+    site.sh(0, "docker rm -f web; docker network rm dual")?;
     site.prints(0, "overlay network list -o json", "[]")
 }
 

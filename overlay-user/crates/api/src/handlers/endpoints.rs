@@ -17,7 +17,7 @@ use crate::{
     error::ApiError,
     extract::{Agent, Body, Segment},
     fdstream::Connection,
-    types::{EndpointAdd, EndpointLabels, LabelledEndpoint, PortsPublish},
+    types::{EndpointAdd, EndpointLabels, EndpointResolver, LabelledEndpoint, PortsPublish},
 };
 
 /// Maximum size of a request with an endpoint's host ports.
@@ -28,6 +28,7 @@ pub(super) fn router<C: Control>() -> OpenApiRouter<C> {
         .routes(routes!(endpoints, endpoint_add))
         .routes(routes!(endpoint, endpoint_delete))
         .routes(routes!(endpoint_labels))
+        .routes(routes!(endpoint_resolver))
         .routes(routes!(ports_publish).layer(DefaultBodyLimit::max(MAX_PORTS_BODY)))
 }
 
@@ -98,6 +99,22 @@ async fn endpoint_labels<C: Control>(
     Body(labels): Body<EndpointLabels>,
 ) -> Response {
     reply(control.edit(Edit::NameEndpoint(id, labels)).await)
+}
+
+/// Answer the queries that a local Docker container sends to 127.0.0.11.
+#[utoipa::path(
+    post,
+    path = "/v1/endpoints/{id}/resolver",
+    params(("id" = String, Path, description = "Endpoint ID, or name if it is unique.")),
+    request_body = EndpointResolver,
+    responses((status = 200, body = EndpointResolver))
+)]
+async fn endpoint_resolver<C: Control>(
+    Agent(control): Agent<C>,
+    Segment(id): Segment,
+    Body(request): Body<EndpointResolver>,
+) -> Response {
+    reply(control.serve_resolver(id, request.netns.clone().into()).await.map(|()| request))
 }
 
 /// Set the host ports that forward to a local endpoint.

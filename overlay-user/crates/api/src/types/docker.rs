@@ -68,3 +68,19 @@ pub struct BuiltinNetwork {
     /// The VNI.
     pub vni: u32,
 }
+
+/// `POST /v1/endpoints/ID/resolver`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct EndpointResolver {
+    /// The path of the container's network namespace, which Docker may create later.
+    pub netns: String,
+}
+
+impl EndpointResolver {
+    /// The request for the namespace at this path.
+    pub const fn new(netns: String) -> Self {
+        Self { netns }
+    }
+}

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
 };
 
 use ipnet::IpNet;
@@ -15,7 +16,7 @@ use overlay_model::{
     tables::{policy::PolicyId, state::State},
 };
 
-use super::{Client, Host, Kind, Network, PodmanClient, Resolvers, Restriction, Zone};
+use super::{Client, Host, Kind, Network, PodmanClient, Resolvers, Restriction, Sandbox, Zone};
 
 /// A local endpoint with a container.
 pub struct Attached<'s> {
@@ -49,7 +50,8 @@ impl Zone {
                     domains: endpoints.iter().filter_map(|endpoint| domain(endpoint)).collect(),
                     own_resolvers: endpoint.identity.iter().flat_map(|own| own.resolvers.clone()).collect(),
                     has_next_resolver: endpoint.identity.as_ref().is_some_and(|own| own.has_next_resolver),
-                    is_starting: endpoint.labels.iter().any(|label| label == STARTING_LABEL),
+                    has_foreign_network: !endpoint.bypasses.is_empty(),
+                    is_starting: is_starting(endpoint),
                     resolvers: resolvers(cluster, &endpoints, false),
                     mtu: state.mtu(&endpoint.network).unwrap_or_default(),
                     host_ips: endpoint.is_host().then(|| endpoint.ips.clone()),
@@ -63,6 +65,27 @@ impl Zone {
         }
         zone
     }
+
+    /// Adds the sandboxes, of which only the endpoints are set.
+    pub fn set_sandboxes(&mut self, state: &State, mut sandboxes: BTreeMap<PathBuf, Sandbox>) {
+        let ranked = |id: &String| {
+            let cluster = state.cluster()?;
+            let endpoint = cluster.endpoints.get(&id.parse().ok()?)?;
+            let port = state.bound(&endpoint.id()).filter(|port| self.clients.contains_key(&port.0))?;
+            let network = cluster.networks.get(endpoint.network.as_str())?;
+            // The queries wait while any endpoint is starting. The rest is Docker's order (libnetwork `Endpoint.Less`).
+            let rank = (!is_starting(endpoint), !network.egress, &network.name);
+            Some((rank, (port.0, *endpoint.ips.first()?)))
+        };
+        for sandbox in sandboxes.values_mut() {
+            sandbox.client = sandbox.endpoints.iter().filter_map(ranked).min().map(|(_, client)| client);
+        }
+        self.sandboxes = sandboxes;
+    }
+}
+
+fn is_starting(endpoint: &Endpoint) -> bool {
+    endpoint.labels.iter().any(|label| label == STARTING_LABEL)
 }
 
 /// The endpoints of each local container, and its ID in Podman.

@@ -13,7 +13,9 @@ use super::{
         agent::{AgentApi, AgentError},
         requests::INTERFACE_PREFIX,
         store::{Endpoint, Network, PendingDelete},
-        wire::{CreateEndpoint, Created, EndpointRequest, Interface, InterfaceName, Joined, StaticRoute},
+        wire::{
+            CreateEndpoint, Created, EndpointRequest, Interface, InterfaceName, Join, Joined, StaticRoute,
+        },
     },
     DEVICE_PREFIX, Driver, DriverError, DriverResult, Scope, driver_error,
 };
@@ -124,6 +126,19 @@ impl<A: AgentApi> Driver<A> {
             self.wait_for_release(add).await?;
         }
         self.agent.add_endpoint(&EndpointAdd { allocated, ..add.clone() }).await.map_err(driver_error)
+    }
+
+    /// Like `join`. In a deferred network, our DNS server also takes the place of Docker's resolver.
+    pub(crate) async fn join_sandbox(&self, request: Join) -> DriverResult<Joined> {
+        let joined = self.join(&request.endpoint)?;
+        let served = self.read(|content| {
+            let endpoint = content.endpoints.get(&request.endpoint.endpoint_id)?;
+            content.deferred.contains_key(&endpoint.network).then(|| endpoint.id.clone())
+        });
+        if let Some(id) = served {
+            self.agent.serve_resolver(&id, &request.sandbox_key).await.map_err(driver_error)?;
+        }
+        Ok(joined)
     }
 
     /// Returns the container's device, gateways and routes.

@@ -44,13 +44,17 @@ impl<A: AgentApi> Driver<A> {
         Ok(())
     }
 
-    /// Sets up a network that local containers are about to join.
-    pub(crate) async fn create_network(&self, mut request: CreateNetwork) -> DriverResult<()> {
-        let options = Options::from_network_options(&request.options)
+    pub(super) fn options_of(&self, request: &CreateNetwork) -> DriverResult<Options> {
+        Options::from_network_options(&request.options)
             .and_then(
                 |options| if self.scope == Scope::Swarm { Ok(options) } else { options.outside_swarm() },
             )
-            .map_err(|refusal| DriverError::Refused(refusal.message))?;
+            .map_err(|refusal| DriverError::Refused(refusal.message))
+    }
+
+    /// Sets up a network that local containers are about to join.
+    pub(crate) async fn create_network(&self, mut request: CreateNetwork) -> DriverResult<()> {
+        let options = self.options_of(&request)?;
         if self.scope == Scope::Swarm {
             self.remove_local_pools(&mut request).await?;
         }
@@ -60,6 +64,9 @@ impl<A: AgentApi> Driver<A> {
             return Err(DriverError::Refused(
                 "--ipv6 requires an IPv6 subnet; add one, such as --subnet fd00:1::/64".into(),
             ));
+        }
+        if self.scope == Scope::Cluster && self.defer(&request)? {
+            return Ok(());
         }
         let name = &match (self.scope, &options.network) {
             (Scope::Swarm, _) => request.network_id.clone(),
@@ -82,12 +89,26 @@ impl<A: AgentApi> Driver<A> {
         }
         let mut create = network_of(name, &options, &request.ipv4_data, &request.ipv6_data)?;
         create.endpoint_routes &= self.scope == Scope::Swarm;
+        self.establish(&request, create).await
+    }
+
+    /// Creates or joins the cluster network of a request, and stores it. The agent chooses a subnet if none is given.
+    pub(super) async fn establish(
+        &self,
+        request: &CreateNetwork,
+        mut create: NewNetwork,
+    ) -> DriverResult<()> {
+        let name = &create.name.clone();
         let is_new = self.scope == Scope::Cluster && self.find_network(name).await?.is_none();
         if is_new {
             self.check_vni(create.vni).await?;
         }
         let ensured = self.ensure(&create).await?;
         self.hold(name, is_new).await?;
+        if create.subnets.is_empty() {
+            create.subnets = ensured.subnets;
+            create.gateways = ensured.gateways;
+        }
         // If the network disappears, it must not return unencrypted.
         let encrypted = ensured.encrypted.then_some(true).or(create.encrypted);
         // After a downgrade, the store would be unreadable with `endpoint_routes`.
@@ -97,9 +118,9 @@ impl<A: AgentApi> Driver<A> {
         let auxiliary = auxiliary.filter_map(|ip| ip.split('/').next()?.parse().ok()).collect();
         let is_guarded = is_new && create.policy;
         let mut network =
-            Network { create, internal: options.internal, auxiliary, is_guarded, ..Network::default() };
+            Network { internal: create.internal, create, auxiliary, is_guarded, ..Network::default() };
         if self.scope == Scope::Cluster {
-            network.honoured = honoured(&request.options, options.egress, ensured.container_labels);
+            network.honoured = honoured(&request.options, network.create.egress, ensured.container_labels);
         }
         self.update(|content| _ = content.networks.insert(request.network_id.clone(), network))?;
         if self.scope == Scope::Swarm {
@@ -132,6 +153,7 @@ impl<A: AgentApi> Driver<A> {
     /// Removes a network that no local container uses any more.
     pub(crate) async fn delete_network(&self, request: NetworkRequest) -> DriverResult<()> {
         self.rejoins().leave(&request.network_id, Instant::now());
+        self.update(|content| _ = content.deferred.remove(&request.network_id))?;
         let known = self.read(|content| content.networks.get(&request.network_id).cloned());
         let Some(network) = known else { return Ok(()) };
         self.update(|content| {
@@ -207,11 +229,20 @@ pub(crate) fn network_of(
         return Err(no_subnet());
     }
     let gateways = pools().filter_map(|pool| pool.gateway.split('/').next()).filter(|ip| !ip.is_empty());
+    Ok(with_options(name, options, subnets, gateways.map(str::to_owned).collect()))
+}
+
+pub(super) fn with_options(
+    name: &str,
+    options: &Options,
+    subnets: Vec<String>,
+    gateways: Vec<String>,
+) -> NewNetwork {
     let settings = NetworkCreate {
         name: name.to_owned(),
         vni: options.vni.map(overlay_common::Vni::get),
         subnets,
-        gateways: gateways.map(str::to_owned).collect(),
+        gateways,
         mtu: options.mtu,
         encrypted: options.encrypted,
         internal: options.internal,
@@ -225,7 +256,7 @@ pub(crate) fn network_of(
         dns: options.dns,
         ..NetworkCreate::default()
     };
-    Ok(NewNetwork::new(settings, options.routing))
+    NewNetwork::new(settings, options.routing)
 }
 
 /// Returns the existing network if it satisfies the request.

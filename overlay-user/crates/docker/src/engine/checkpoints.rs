@@ -4,6 +4,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use bollard::models::{
@@ -44,7 +45,11 @@ impl Dockerd {
         self.data_root.clone().or_else(configured).unwrap_or_else(|| DEFAULT_ROOT.into()).join("containers")
     }
 
-    /// A start that fails to set up the network leaves this flag set (moby's `containerStart`).
+    /// When the engine last saved a container.
+    pub(super) fn checkpoint_time(&self, container: &Container) -> Option<SystemTime> {
+        fs::metadata(self.containers_dir().join(&container.id).join(CONFIG_FILE)).ok()?.modified().ok()
+    }
+
     pub(super) fn was_stopped_manually(&self, container: &Container) -> bool {
         let path = self.containers_dir().join(&container.id).join(CONFIG_FILE);
         read::<Checkpoint>(&path).is_some_and(|it| it.has_been_manually_stopped)

@@ -196,6 +196,14 @@ impl Container {
         self.all_labels.get(&format!("{COMPOSE}{key}")).map(String::as_str)
     }
 
+    /// The Compose services of its `depends_on`.
+    pub(crate) fn dependencies(&self) -> impl Iterator<Item = &str> {
+        self.compose_label("depends_on")
+            .unwrap_or_default()
+            .split_terminator(',')
+            .filter_map(|it| it.split(':').next())
+    }
+
     pub(crate) fn attachment(&self, endpoint: &str) -> Option<&Attachment> {
         self.settings.as_ref()?.attachments.get(endpoint)
     }

@@ -1,6 +1,6 @@
 //! The engine's `daemon.json` and flags, which its API does not tell.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path, time::SystemTime};
 
 use overlay_util::text_file;
 use serde_json::{Map, Value};
@@ -12,6 +12,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DaemonConfig {
+    /// When the engine started.
+    pub(crate) started: Option<SystemTime>,
     pub(crate) dns: Vec<String>,
     /// The default options of bridge networks.
     pub(crate) bridge_options: BTreeMap<String, String>,
@@ -23,7 +25,10 @@ impl DaemonConfig {
     pub(crate) fn read() -> Self {
         let pid = fs::read_to_string(PID_FILE).unwrap_or_default().trim().parse::<u32>().unwrap_or_default();
         let command = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        Self::parse(&command, |path| text_file::read(Path::new(path), MAX_FILE_BYTES).unwrap_or_default())
+        let config = Self::parse(&command, |path| {
+            text_file::read(Path::new(path), MAX_FILE_BYTES).unwrap_or_default()
+        });
+        Self { started: fs::metadata(PID_FILE).and_then(|file| file.modified()).ok(), ..config }
     }
 
     fn parse(command: &str, read: impl FnOnce(&str) -> String) -> Self {

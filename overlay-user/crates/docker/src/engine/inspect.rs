@@ -2,17 +2,12 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
-use bollard::models::{ContainerInspectResponse, HostConfig, RestartPolicyNameEnum};
+use bollard::models::{ContainerInspectResponse, HostConfig};
 use overlay_api::types::PortPublish;
 use overlay_common::MacAddr;
 use overlay_model::projects::SHORT_ID;
 
 use super::{Container, Dockerd, EngineError};
-
-/// Every error of the container runtime has this text.
-const RUNTIME_ERROR: &str = "OCI runtime";
-/// A failed start replaces the exit code 0 by this code.
-const START_FAILED: i64 = 128;
 
 /// The settings that do not change while a container keeps its endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,29 +45,15 @@ pub(crate) struct Attachment {
 }
 
 impl Dockerd {
-    async fn inspect(&self, container: &Container) -> Result<ContainerInspectResponse, EngineError> {
+    pub(super) async fn inspect(
+        &self,
+        container: &Container,
+    ) -> Result<ContainerInspectResponse, EngineError> {
         Ok(self.connect().await?.inspect_container(&container.id).await?)
     }
 
     pub(crate) async fn settings(&self, container: &Container) -> Result<Settings, EngineError> {
         Ok(Settings::of(container, self.inspect(container).await?))
-    }
-
-    /// Why a stopped container's restart policy has failed to start it; `None` if a user has started it in vain.
-    pub(crate) async fn restart_error(&self, container: &Container) -> Result<Option<String>, EngineError> {
-        let found = self.inspect(container).await?;
-        let state = found.state.unwrap_or_default();
-        // The runtime starts only after the network is set up, so no driver has caused its errors.
-        let Some(error) = state.error.filter(|error| !error.is_empty() && !error.contains(RUNTIME_ERROR))
-        else {
-            return Ok(None);
-        };
-        let has_policy = match found.host_config.and_then(|host| host.restart_policy?.name) {
-            None | Some(RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => false,
-            Some(RestartPolicyNameEnum::ON_FAILURE) => state.exit_code != Some(START_FAILED),
-            Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::UNLESS_STOPPED) => true,
-        };
-        Ok((has_policy && !self.was_stopped_manually(container)).then_some(error))
     }
 }
 

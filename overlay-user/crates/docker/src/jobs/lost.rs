@@ -44,7 +44,10 @@ impl Job for LostNetworks {
                 }
                 Scope::Cluster => network.local_driver.as_ref().is_some_and(|name| driver.has_name(name)),
             };
-            if is_created && !driver.read(|content| content.networks.contains_key(id)) {
+            if is_created
+                && !driver
+                    .read(|content| content.networks.contains_key(id) || content.deferred.contains_key(id))
+            {
                 let since =
                     *self.0.entry(id.clone()).or_insert(before.get(id).copied().unwrap_or_else(Instant::now));
                 problems.extend((*listed >= since + GRACE).then(|| problem(&network.name, scope)));

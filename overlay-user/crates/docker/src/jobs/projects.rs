@@ -32,10 +32,7 @@ impl Job for ListProjects {
             let Some(compose) = &container.compose else { continue };
             let project = projects.entry(compose.project.clone()).or_default();
             project.containers.insert(container.id.chars().take(SHORT_ID).collect());
-            let dependencies =
-                container.compose_label("depends_on").unwrap_or_default().split_terminator(',');
-            let services =
-                dependencies.filter_map(|it| it.split(':').next()).chain([compose.service.as_str()]);
+            let services = container.dependencies().chain([compose.service.as_str()]);
             project.names.extend(services.map(str::to_ascii_lowercase));
         }
         let (file, text) = (DOCKER_PROJECTS.at(&driver.state_dir()), serde_json::to_vec(&projects)?);

@@ -7,7 +7,11 @@ use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::{list, quoted};
 
 use super::Reviewed;
-use crate::{driver::Scope, engine::NetworkSpec, store::Network};
+use crate::{
+    driver::{Scope, is_placeholder},
+    engine::NetworkSpec,
+    store::Network,
+};
 
 impl Reviewed<'_> {
     /// The networks that Compose projects have created.
@@ -32,7 +36,10 @@ impl Reviewed<'_> {
                 services.push((project, service));
             }
         }
-        if spec.options.network.is_some() || spec.ipam_options.contains_key("network") {
+        // The engine lists only a placeholder for the subnet of a deferred network.
+        if spec.subnets.iter().copied().any(is_placeholder) {
+            same_services(stored, &services).or_else(|| self.copied_dependency(stored, endpoints))
+        } else if spec.options.network.is_some() || spec.ipam_options.contains_key("network") {
             same_services(stored, &services)
         } else {
             same_subnet(
@@ -40,6 +47,28 @@ impl Reviewed<'_> {
                 &services.iter().map(|(project, _)| *project).chain(spec.project.as_deref()).collect(),
             )
         }
+    }
+
+    /// Compose starts a service's dependencies on the same host, even if they run on another host already.
+    fn copied_dependency(&self, network: &Network, endpoints: &[EndpointInfo]) -> Option<Problem> {
+        let mut dependencies = self.view.running.iter().flat_map(|container| {
+            let project = container.compose_label("project").unwrap_or_default();
+            container.dependencies().map(move |service| format!("{project}/{service}"))
+        });
+        dependencies.find_map(|service| {
+            let copies = || {
+                endpoints
+                    .iter()
+                    .filter(|it| it.network == network.create.name && it.service.as_ref() == Some(&service))
+            };
+            copies().find(|it| it.local)?;
+            let other = &copies().find(|it| !it.local)?.node;
+            let message = format!(
+                "the dependency {service} runs on this host and on {other}, and its name resolves to both"
+            );
+            let fix = "if it should run once, give it `scale: 0` in the other hosts' compose.override.yaml";
+            Some(Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
+        })
     }
 }
 

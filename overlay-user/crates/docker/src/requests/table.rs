@@ -132,12 +132,12 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "extra_hosts: the gateway", Reported(NOTE, &[]), HOST_GATEWAY;
     "links", Honoured, "Compose starts the linked service on the same host";
     "external_links", Honoured, "Docker applies it to local containers";
-    "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; use `--no-deps`";
-    "scale", Reported(NOTE, &[]), "beside a local replica, `NAME.NETWORK.internal` reaches all";
-    "dns", Honoured, "list the gateway first";
+    "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";
+    "scale", Reported(NOTE, &[]), "in a network with a subnet, a local replica hides the others, and `NAME.NETWORK.internal` reaches all";
+    "dns", Honoured, "in a network with a subnet, list the gateway first";
     "dns: another gateway", Reported(NOTE, &[]), OWN_GATEWAY;
     "dns_search", Honoured, BY_DOCKER;
-    "dns_opt: ndots", Reported(NOTE, &[]), "add `dns_search: internal`";
+    "dns_opt: ndots", Reported(NOTE, &[]), "in a network with a subnet, add `dns_search: internal`";
     "mac_address", Honoured, "the endpoint has it";
     "network_mode: service", Honoured, "both containers have the names and rules of the first; an `overlay.` label on the second is reported";
     "network_mode: host", Reported(NOTE, &[]), "`overlay network update NAME --host` lets it reach all containers";
@@ -155,7 +155,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "external", Honoured, BY_DOCKER;
     "internal", Honoured, "the containers have no egress";
     "internal: the host as a client", Reported(NOTE, &[]), "give the network `--host`; `status` says so for a container with `network_mode: host`, and `explain` for any program";
-    "enable_ipv6", Honoured, "outside a swarm, it needs an IPv6 subnet";
+    "enable_ipv6", Honoured, "outside a swarm, a network with an IPv4 subnet needs an IPv6 subnet too";
     "ipam.config.subnet", Honoured, "projects that share it by chance are named";
     "ipam.config.gateway", Honoured, "every host is that gateway";
     "ipam.config.ip_range", Honoured, "it applies to this engine's containers";

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::Result;
@@ -57,6 +57,8 @@ pub(crate) struct ListFailedRestarts {
     outages: u64,
     /// The IDs of the stopped containers in which an inspection since the last outage has found no failed restart.
     cleared: BTreeSet<String>,
+    /// The IDs of the other stopped containers, each with its last run. The driver's own attempt looks like a manual start.
+    failed: BTreeMap<String, Option<SystemTime>>,
 }
 
 impl Job for ListFailedRestarts {
@@ -73,18 +75,22 @@ impl Job for ListFailedRestarts {
         let mut ours = host.networks.clone();
         driver.read(|content| ours.retain(|id, _| content.networks.contains_key(id)));
         let (mut cleared, mut containers) = (BTreeSet::new(), Vec::new());
+        let mut failed = BTreeMap::new();
         for container in turn.view.iter().filter(|it| it.has_exited && it.service.is_none()) {
             if !ours.iter().any(|(id, network)| container.is_in(id, &network.name)) {
                 continue;
             }
             let is_cleared = self.outages == outages && self.cleared.contains(&container.id);
-            let error = if is_cleared { None } else { driver.engine.restart_error(container).await? };
-            match error {
-                Some(error) => containers.push((container.clone(), error)),
+            let start = if is_cleared { None } else { driver.engine.failed_start(container).await? };
+            match start.filter(|it| it.is_by_policy || self.failed.get(&container.id) == Some(&it.last_run)) {
+                Some(start) => {
+                    failed.insert(container.id.clone(), start.last_run);
+                    containers.push((container.clone(), start.error));
+                }
                 None => _ = cleared.insert(container.id.clone()),
             }
         }
-        *self = Self { outages, cleared };
+        *self = Self { outages, cleared, failed };
         driver.snapshot.failed_restarts.set(FailedRestarts { outages, containers });
         Ok(Next::OnChange)
     }

@@ -2,7 +2,7 @@
 
 use std::{
     env,
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     io,
     os::{
         fd::{AsFd as _, BorrowedFd, OwnedFd},
@@ -10,7 +10,8 @@ use std::{
     },
     path::Path,
     process::Stdio,
-    time::Duration,
+    thread,
+    time::{Duration, Instant},
 };
 
 use nix::sched::{CloneFlags, unshare};
@@ -20,12 +21,16 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tokio::io::Interest;
 
 use super::{NamespaceFds, NetnsError, open};
-use crate::netlink::veth::disable_on_peer;
+use crate::{netlink::veth::disable_on_peer, resolver::ResolverSockets};
 
 /// How long the helper may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The helper sends the two descriptors of `NamespaceFds`, and at most one TCP socket.
-const MAX_FDS: usize = 3;
+/// Some versions of Docker create a namespace only when they start its container. The helper waits this long, and polls often
+/// enough to precede the container's first query.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The helper sends at most this many descriptors.
+const MAX_FDS: usize = ResolverSockets::COUNT;
 
 /// Implements `overlay netns-helper PATH`: opens the namespace and sends its descriptors, or an error message, over the
 /// Unix socket on standard input.
@@ -56,6 +61,31 @@ pub fn helper_no_autoconf(port: Ifindex) -> Result<(), NetnsError> {
 /// Turns IPv6 address autoconfiguration off on the peer of a port, whose namespace is not known.
 pub async fn no_autoconf_via_helper(port: Ifindex) -> Result<(), NetnsError> {
     run(format!("--no-autoconf={}", port.0).as_ref()).await.map(drop)
+}
+
+/// Implements `overlay netns-helper --resolver PATH`: waits for a namespace, and sends `ResolverSockets` in it.
+pub fn helper_resolver(path: &Path) -> Result<(), NetnsError> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    let namespace = loop {
+        match open(path) {
+            // Docker creates an empty file, and then mounts the namespace on it.
+            Err(NetnsError::Missing(_) | NetnsError::NotANamespace(_)) if Instant::now() < deadline => {
+                thread::sleep(POLL_INTERVAL)
+            }
+            result => break result,
+        }
+    };
+    let failed = |error| NetnsError::Helper(format!("cannot redirect the queries: {error}"));
+    reply(namespace.and_then(|it| it.enter(ResolverSockets::open).map_err(failed)), |sockets| {
+        sockets.as_fds().into()
+    })
+}
+
+/// Opens the DNS server's sockets in a namespace, as soon as the namespace exists.
+pub async fn resolver_via_helper(path: &Path) -> Result<ResolverSockets, NetnsError> {
+    let argument = OsString::from_iter(["--resolver=".as_ref(), path.as_os_str()]);
+    ResolverSockets::from_received(run_within(START_TIMEOUT + TIMEOUT, &argument).await?)
+        .ok_or(NetnsError::BadFds)
 }
 
 fn create(is_v6: bool) -> Result<(NamespaceFds, OwnedFd), NetnsError> {
@@ -98,6 +128,10 @@ pub async fn create_via_helper(is_v6: bool) -> Result<(NamespaceFds, OwnedFd), N
 }
 
 async fn run(argument: &OsStr) -> Result<Vec<OwnedFd>, NetnsError> {
+    run_within(TIMEOUT, argument).await
+}
+
+async fn run_within(limit: Duration, argument: &OsStr) -> Result<Vec<OwnedFd>, NetnsError> {
     let failed = |error: io::Error| NetnsError::Helper(error.to_string());
     let (ours, theirs) = UnixStream::pair().map_err(failed)?;
     let mut helper = tokio::process::Command::new("/proc/self/exe");
@@ -106,9 +140,9 @@ async fn run(argument: &OsStr) -> Result<Vec<OwnedFd>, NetnsError> {
     let mut child = helper.spawn().map_err(failed)?;
     // The `Command` holds a copy of the helper's end. Drop it, so that the socket closes when the helper exits.
     drop(helper);
-    let (text, fds) = match tokio::time::timeout(TIMEOUT, receive(ours)).await {
+    let (text, fds) = match tokio::time::timeout(limit, receive(ours)).await {
         Ok(received) => received.map_err(failed)?,
-        Err(_) => return Err(NetnsError::Helper(format!("no reply within {TIMEOUT:?}"))),
+        Err(_) => return Err(NetnsError::Helper(format!("no reply within {limit:?}"))),
     };
     // Reap the helper, so that it does not stay a zombie.
     let _ended = tokio::time::timeout(TIMEOUT, child.wait()).await;

@@ -9,6 +9,8 @@ pub(super) const STEPS: u8 = 20;
 pub(super) const AFTER_UDP_TIMEOUT: [u8; 3] = [STEPS + 1, STEPS + 2, STEPS + 3];
 /// After this step a neighbour and an external client flood the table. Half of the UDP flows have no reply by then.
 pub(super) const FLOOD_STEP: u8 = 1;
+/// TCP repairs a loss within this many steps. If an end vanished earlier, the retransmission timer would decide what arrives.
+const REPAIR_STEPS: u8 = 4;
 /// The endpoint numbers of the client, the server and its VIPs.
 pub(super) const CLIENT: u8 = 1;
 pub(super) const SERVER: u8 = 3;
@@ -63,6 +65,7 @@ impl History {
         let mut actions =
             if is_tcp { Vec::new() } else { vec![(0, 0, Action::Send), (first_reply, 1, Action::Send)] };
         let mut step = first_reply + 1 + below(2);
+        let mut repaired = 0;
         while step < STEPS {
             let action = match below(if is_tcp { 40 } else { 1 }) {
                 0..12 => Action::Send,
@@ -74,7 +77,13 @@ impl History {
                 37..39 => Action::Shutdown,
                 _ => Action::Vanish,
             };
-            actions.push((step, below(2).into(), action));
+            let end = below(2).into();
+            if matches!(action, Action::SendLost | Action::SendUnacknowledged) {
+                repaired = step + REPAIR_STEPS;
+            }
+            if action != Action::Vanish || step >= repaired {
+                actions.push((step, end, action));
+            }
             step += [1, 1, 2, 2, 3, 12][usize::from(below(6))];
         }
         actions.push((STEPS, below(2).into(), Action::Send));

@@ -198,6 +198,10 @@ impl AgentApi for Arc<Fake> {
         Ok(())
     }
 
+    async fn serve_resolver(&self, _: &str, _: &str) -> Result<(), AgentError> {
+        self.available().map(drop)
+    }
+
     async fn has_ports(&self, id: &str) -> Result<bool, AgentError> {
         Ok(self.available()?.ports.get(id).is_some_and(|ports| !ports.is_empty()))
     }

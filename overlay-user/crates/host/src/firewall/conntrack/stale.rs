@@ -52,6 +52,17 @@ pub fn flush_udp_conntrack(changes: &[RuleChange], local: &BTreeSet<IpAddr>) -> 
     Entry::list(&socket)?.filter(is_stale).try_for_each(|entry| entry.delete(&socket))
 }
 
+/// Deletes the UDP entries for a destination that are not translated to this address.
+pub(in crate::firewall) fn flush_bypassing(destination: SocketAddr, to: SocketAddr) -> io::Result<()> {
+    let bypasses = |entry: &Entry| {
+        entry.original.protocol == protocol::UDP
+            && entry.original.destination == destination
+            && entry.reply.source != to
+    };
+    let socket = generic::connect(NETLINK_NETFILTER)?;
+    Entry::list(&socket)?.filter(bypasses).try_for_each(|entry| entry.delete(&socket))
+}
+
 impl Flow {
     /// Whether a change of a rule for the flow's port makes it stale.
     fn is_stale(&self, change: &RuleChange, local: &BTreeSet<IpAddr>) -> bool {

@@ -1,0 +1,147 @@
+//! A Compose file whose network names only the two drivers.
+
+use anyhow::{Context as _, Result, ensure};
+use overlay_lab::{docker::CONVERGE_TIMEOUT, map_parallel, until};
+use overlay_tests::dns::{LARGE, OUTSIDE};
+
+use super::{ComposeLab, example, run_cases, two_line_example};
+use crate::{cli::wait_reported, standalone::CONFIG};
+
+const RUN: &str = "docker run --rm --network shop_default";
+const LOOKUP: &str = "docker exec shop-web-1 getent hosts";
+const DIG: &str =
+    "nsenter -n -t $(docker inspect -f '{{.State.Pid}}' shop-web-1) dig -r +short +tries=1 @127.0.0.11";
+/// Prints the PID of this host's DNS server.
+const SERVER: &str = "pgrep --ns $$ --nslist net -x overlay-dns";
+
+#[test]
+fn two_lines_make_a_project_span_hosts() -> Result<()> {
+    run_cases(
+        "two-lines",
+        &[
+            ("names", names),
+            ("projects", projects),
+            ("egress_policy", egress_policy),
+            ("dual_stack", dual_stack),
+            ("missing_dns", missing_dns),
+            ("outages", outages),
+        ],
+    )
+}
+
+/// Starts `web` on the first host and `db` on the second at the same moment, and returns the address of `db`.
+fn up(site: &ComposeLab, file: &str) -> Result<String> {
+    site.write_compose(file)?;
+    let start = |&(host, service): &(usize, &str)| {
+        site.sh(host, &format!("docker compose up -d --no-deps {service}"))
+    };
+    map_parallel(&[(0, "web"), (1, "db")], 2, start).into_iter().collect::<Result<Vec<_>>>()?;
+    site.prints(0, "docker exec shop-web-1 sh -c '(echo PING; sleep 0.3) | timeout 2 nc db 6379'", "PONG")?;
+    address(site, 1, "shop-db-1")
+}
+
+fn address(site: &ComposeLab, host: usize, container: &str) -> Result<String> {
+    let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+    Ok(site.sh(host, &format!("docker inspect -f '{format}' {container}"))?.trim().to_owned())
+}
+
+/// Unlike `prints`, this allows one attempt.
+fn gives(site: &ComposeLab, script: &str, text: &str) -> Result<()> {
+    let printed = site.sh(0, script)?;
+    ensure!(printed.contains(text), "`{script}` prints {printed:?}, and not {text}");
+    Ok(())
+}
+
+fn names(site: &ComposeLab) -> Result<()> {
+    let db = up(site, &two_line_example())?;
+    until("the port is open", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
+    for flags in ["", "--dns-opt ndots:5", "--dns $RESOLVER", "--dns-opt use-vc"] {
+        gives(site, &format!("{RUN} {flags} nginx getent hosts db {}", OUTSIDE.0), &db)?;
+    }
+    gives(site, &format!("{DIG} {} | wc -l", LARGE.0), &LARGE.1.to_string())?;
+    gives(site, &format!("{RUN} --link shop-web-1:linked nginx getent hosts linked"), "linked")?;
+    gives(site, "docker run --rm --network container:shop-web-1 nginx getent hosts db", &db)?;
+    wait_reported(site.engine(0)?, "problems", &[])?;
+    wait_reported(site.engine(0)?, "notes", &[])?;
+
+    site.sh(1, "docker run -d --name cache --network shop_default redis")?;
+    site.sh(0, "docker network create own; docker network connect own shop-web-1")?;
+    site.prints(0, &format!("{LOOKUP} cache"), &address(site, 1, "cache")?)?;
+    site.sh(0, "docker run -d --name cache --network own redis")?;
+    site.prints(0, &format!("{LOOKUP} cache"), &address(site, 0, "cache")?)?;
+
+    site.sh(0, "docker compose up -d --force-recreate web")?;
+    site.prints(0, &format!("{DIG} db | wc -l"), "2")?;
+    site.reports(0, "the dependency shop/db runs on this host and on h2")
+}
+
+fn projects(site: &ComposeLab) -> Result<()> {
+    let db = up(site, &two_line_example().replace("overlay.allow-from", "unused"))?;
+    site.sh(1, "docker compose -p staging up -d --no-deps web")?;
+    for command in ["getent hosts db".to_owned(), format!("busybox ping -c1 -W1 {db}")] {
+        site.sh(0, &format!("docker exec shop-web-1 {command}")).context("control")?;
+        ensure!(
+            site.sh(1, &format!("docker exec staging-web-1 {command}")).is_err(),
+            "staging can {command}"
+        );
+    }
+    Ok(())
+}
+
+fn egress_policy(site: &ComposeLab) -> Result<()> {
+    let db = up(site, &two_line_example())?;
+    for (name, rule, flags) in
+        [("allowed", "outside 53/udp", ""), ("denied", "none", ""), ("own-denied", "none", "--dns $RESOLVER")]
+    {
+        let flags = format!("-l overlay.allow-to='{rule}' {flags}");
+        gives(
+            site,
+            &format!("{RUN} {flags} nginx sh -c 'getent hosts db; timeout 2 getent hosts {name}; true'"),
+            &db,
+        )?;
+        ensure!(
+            site.upstream.has_seen(name) == (name == "allowed"),
+            "the resolver's log is wrong about {name}"
+        );
+    }
+    Ok(())
+}
+
+fn dual_stack(site: &ComposeLab) -> Result<()> {
+    up(site, &two_line_example().replace("default: {", "default: { enable_ipv6: true,"))?;
+    site.prints(1, "docker exec shop-db-1 busybox ping -6 -c1 -W1 web", "from fd")
+}
+
+/// A network with a subnet leaves 127.0.0.11 to Docker.
+fn missing_dns(site: &ComposeLab) -> Result<()> {
+    site.write_compose(&example().replace("    dns: 10.60.0.1\n", ""))?;
+    site.sh(1, "docker compose up -d db").and_then(|_| site.sh(0, "docker compose up -d web"))?;
+    site.prints(0, "! overlay explain web db:6379", "`dns: 10.60.0.1`")
+}
+
+fn outages(site: &ComposeLab) -> Result<()> {
+    let db = up(site, &two_line_example())?;
+    let hosts = &site.hosts;
+    let lookups = format!(
+        "while [ ! -e /stop ]; do getent hosts db {} > /dev/null; echo $?; sleep 0.02; done > /codes",
+        OUTSIDE.0
+    );
+    site.sh(0, &format!("docker exec -d shop-web-1 sh -c '{lookups}'"))?;
+    hosts.stop_driver(0).and_then(|()| hosts.stop_agent(0))?;
+    gives(site, &format!("{DIG} +tcp {}", OUTSIDE.0), OUTSIDE.1)?;
+    // The server executes the program of a new agent.
+    site.sh(0, &format!("cp $OVERLAY /var/lib/next; setsid -f sh -c 'echo $$ > next.pid; exec /var/lib/next agent --config {CONFIG}' > next.log 2>&1"))?;
+    site.prints(0, &format!("readlink /proc/$({SERVER})/exe"), "/var/lib/next")?;
+    site.sh(0, "kill $(cat next.pid); while overlay node list; do sleep 0.1; done")?;
+    let codes = site.sh(0, "docker exec shop-web-1 sh -c ': > /stop; sleep 0.5; busybox sort -u /codes'")?;
+    ensure!(codes.trim() == "0", "a lookup has failed: {codes}");
+
+    site.sh(0, &format!("kill -KILL $({SERVER})"))?;
+    site.prints(0, &format!("{LOOKUP} {}", OUTSIDE.0), OUTSIDE.1)?;
+    ensure!(site.sh(0, &format!("{LOOKUP} db")).is_err(), "control: Docker's resolver knows the name");
+    hosts.start_agent(0).and_then(|()| hosts.start_driver(0))?;
+    site.prints(0, &format!("{LOOKUP} db"), &db)?;
+    let sockets = format!("$(ls -l /proc/$({SERVER})/fd | grep -c socket:)");
+    let before = site.sh(0, &format!("echo {sockets}; docker rm -f shop-web-1 > /dev/null"))?;
+    site.prints(0, &format!("echo closed $(({} - {sockets}))", before.trim()), "closed 5")
+}
