@@ -143,7 +143,7 @@ impl Server {
     pub(crate) fn accept(&mut self, peer: Peer, is_tcp: bool, bytes: Vec<u8>, now: Instant) {
         match Request::parse(&bytes) {
             Ok(request) if self.is_known(&peer) => {
-                self.answer(Query { peer, is_tcp, bytes, request, fallback: None }, now)
+                self.answer(Query { peer, is_tcp, bytes, request, fallback: None }, now);
             }
             Ok(request) => {
                 if let Some(query) =
@@ -175,7 +175,7 @@ impl Server {
                 self.relay(Query { fallback: Some(Box::new(response)), ..query }, now);
             }
             Answer::Forward(_) if is_in_sandbox && self.may_relay(client, &query.request) => {
-                self.relay(query, now)
+                self.relay(query, now);
             }
             Answer::Respond(response) => self.respond(&query, response, now),
             Answer::Forward(_) if client.has_next_resolver => {

@@ -143,7 +143,7 @@ async fn serve(socket: UnixDatagram, table: Table) {
 /// Sends the server the sockets in a namespace, but only while that is the namespace of a sandbox.
 async fn hand_over(path: PathBuf, reply: OwnedFd, table: Table) {
     let set = |new| {
-        table.send_modify(|table| _ = table.entry(path.clone()).and_modify(|(_, sockets)| *sockets = new))
+        table.send_modify(|table| _ = table.entry(path.clone()).and_modify(|(_, sockets)| *sockets = new));
     };
     // A failure stays reported while the helper tries again.
     if !matches!(table.borrow().get(&path), Some((_, Sockets::Failed(_)))) {

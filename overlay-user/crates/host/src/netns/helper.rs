@@ -70,7 +70,7 @@ pub fn helper_resolver(path: &Path) -> Result<(), NetnsError> {
         match open(path) {
             // Docker creates an empty file, and then mounts the namespace on it.
             Err(NetnsError::Missing(_) | NetnsError::NotANamespace(_)) if Instant::now() < deadline => {
-                thread::sleep(POLL_INTERVAL)
+                thread::sleep(POLL_INTERVAL);
             }
             result => break result,
         }
