@@ -9,7 +9,7 @@ use overlay_model::names::Named as _;
 use tokio::time::timeout;
 
 use super::{
-    Driver, DriverResult, driver_error,
+    Driver, DriverError, DriverResult, driver_error,
     engine_state::{LIST_TIMEOUT, START_TIMEOUT},
     missing_is_done,
 };
@@ -30,7 +30,7 @@ impl<A: AgentApi> Driver<A> {
         });
         let mut stale = BTreeSet::new();
         for (id, rival) in rivals {
-            if has_ip(&rival) && self.has_exited(&id) || self.is_gone(&id, &rival).await {
+            if has_ip(&rival) && self.has_exited(&id) || self.is_gone(&id, &rival).await? {
                 self.agent.delete_endpoint(&rival.id).await.or_else(missing_is_done).map_err(driver_error)?;
                 stale.insert(id);
             }
@@ -40,12 +40,17 @@ impl<A: AgentApi> Driver<A> {
     }
 
     /// Asks the engine, because the last listing may be older than the start or the exit of the endpoint's container.
-    async fn is_gone(&self, id: &str, endpoint: &Endpoint) -> bool {
+    async fn is_gone(&self, id: &str, endpoint: &Endpoint) -> DriverResult<bool> {
         let is_serving = self.snapshot.host_events.current().is_some();
         let limit = if is_serving { LIST_TIMEOUT } else { START_TIMEOUT };
         match timeout(limit, self.engine.endpoints(&endpoint.network)).await {
-            Ok(Ok(endpoints)) => !endpoints.contains(id),
-            Ok(Err(_)) | Err(_) => !is_serving && self.has_exited(id),
+            Ok(Ok(endpoints)) => Ok(!endpoints.contains(id)),
+            _ if !is_serving && self.has_exited(id) => Ok(true),
+            Ok(Err(_)) => Ok(false),
+            Err(_) => Err(DriverError::Unavailable(format!(
+                "endpoint {} has the address, and Docker does not tell whether it is in use; try again",
+                endpoint.id
+            ))),
         }
     }
 
