@@ -213,6 +213,13 @@ impl Bpf {
             let vtep = Ip16::v6(peer).to_ip();
             let advice = match readings.get(&vtep).map(|reading| reading.advice) {
                 _ if isolated.contains(&vtep) => Advice::AVOID,
+                // A host connection may have outlasted the isolation, and only a new one would add the entry again.
+                None if is_member(&vtep) && path.has_worked() => {
+                    path = translation::Path::WORKING;
+                    path.establish();
+                    put(&mut maps.paths, "BULK_PATHS", peer, path)?;
+                    continue;
+                }
                 None => {
                     remove(&mut maps.paths, "BULK_PATHS", peer)?;
                     continue;

@@ -47,7 +47,10 @@ fn a_closed_udp_port_ends_the_host_connections() {
             });
             figure("translation", "time until an isolation ends it", format!("{time:.1?}"));
             router::set_fault(router, "");
-            wait_for("it is translated again", TIMEOUT, || node(&lab)["routing"] == "translated");
+            let [_, before] = received(&lab);
+            wait_for("it is translated again", TIMEOUT, || {
+                received(&lab)[1] > before + 10 && node(&lab)["routing"] == "translated"
+            });
         });
     }
 }
