@@ -21,9 +21,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use ipnet::IpNet;
 use overlay_api::{
     client::Client,
-    types::{EndpointInfo, Problem, Retransmitted, TraceReport, TraceStart, TracedPacket},
+    types::{EndpointInfo, NetworkInfo, Problem, Retransmitted, TraceReport, TraceStart, TracedPacket},
 };
 use overlay_bpf::{KernelDropped, KernelDrops};
 use overlay_common::header::protocol;
@@ -61,6 +62,8 @@ pub(super) struct Inspector {
     /// What the findings call a request and a reply.
     pub(super) subjects: [&'static str; 2],
     place: Place,
+    /// On a host, the subnets of the networks whose containers may reach it.
+    subnets: Vec<IpNet>,
     selector: Selector,
     /// The destination port of the requests of interest.
     port: Option<u16>,
@@ -76,6 +79,7 @@ pub(super) struct Inspector {
 /// A packet that is being examined.
 struct Seen<'a> {
     place: &'a Place,
+    subnets: &'a [IpNet],
     journey: &'a Journey,
     is_reply: bool,
     what: &'static str,
@@ -98,7 +102,19 @@ impl Inspector {
         let netns = fs::metadata(netns::OWN)?.ino();
         let (counters, legacy) = (Counters::read(), LegacyRules::read());
         let subjects = ["the probe", "the reply"];
-        Ok(Self { subjects, place, selector, port, trace, counters, legacy, netns, drops: Vec::new() })
+        let subnets = Vec::new();
+        Ok(Self {
+            subjects,
+            place,
+            subnets,
+            selector,
+            port,
+            trace,
+            counters,
+            legacy,
+            netns,
+            drops: Vec::new(),
+        })
     }
 
     fn add_drops(&mut self, drops: &[KernelDropped]) {
@@ -187,6 +203,7 @@ impl Inspector {
                 packets.push(
                     Seen {
                         place: &self.place,
+                        subnets: &self.subnets,
                         journey,
                         is_reply,
                         what: self.subjects[usize::from(is_reply)],
@@ -319,6 +336,12 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
     let mut untraced = Vec::new();
     let mut note = |place: &Place, error: &anyhow::Error| untraced.push(format!("{}: {error:#}", place.name));
     let mut own = Inspector::start(host.clone(), &start).map_err(|error| note(&host, &error.into())).ok();
+    if let Some(own) = &mut own {
+        let networks: Vec<NetworkInfo> = client.get("/v1/networks").await?;
+        let attached = networks.iter().filter(|network| network.egress || network.host);
+        own.subnets =
+            attached.flat_map(|network| &network.subnets).filter_map(|it| it.parse().ok()).collect();
+    }
     let (mut containers, mut missing_ips) = (Vec::new(), Vec::new());
     let endpoints: Vec<EndpointInfo> =
         if start.endpoints.is_empty() { Vec::new() } else { client.get("/v1/endpoints").await? };

@@ -2,14 +2,15 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use overlay_api::types::{Problem, TracedDnat};
 use overlay_common::{DropReason, header::protocol};
 use overlay_host::{
     firewall::{
-        Legacy,
+        Legacy, OWN_DEVICES,
         trace::{Checkpoint, Effect, Headers, RuleId, RuleInfo},
     },
-    netlink::sysctl,
+    netlink::{device_name, sysctl},
     traffic::is_assigned,
 };
 use overlay_util::words::{is_shell_word, list, quoted};
@@ -64,6 +65,21 @@ impl Seen<'_> {
         )
     }
 
+    /// The host's interface in the client's network and the client's subnet, if a container connects to the host itself. A
+    /// rule for the container's address would miss its replicas and its successor.
+    fn client_network(&self) -> Option<(String, IpNet)> {
+        let (first, last) = (self.journey.first, self.journey.last);
+        let (device, other_side, client) = if self.is_reply {
+            (last.output, first.input, last.destination)
+        } else {
+            (first.input, last.output, last.source)
+        };
+        let device = device_name(device?)?;
+        let subnet = self.subnets.iter().find(|subnet| subnet.contains(&client.ip()))?;
+        (other_side.is_none() && device.starts_with(OWN_DEVICES) && is_shell_word(&device))
+            .then_some((device, *subnet))
+    }
+
     /// Names the traffic to accept, for a firewall whose command is not known.
     fn accept_advice(&self) -> String {
         let Headers { protocol: number, source, destination, .. } = self.journey.last;
@@ -73,7 +89,11 @@ impl Seen<'_> {
             protocol::UDP => format!("{}/udp", server.port()),
             _ => "ICMP".to_owned(),
         };
-        let (from, to, at) = (client.ip(), server.ip(), self.place.at());
+        let from = match self.client_network() {
+            Some((device, subnet)) => format!("{subnet} on {device}"),
+            None => client.ip().to_string(),
+        };
+        let (to, at) = (server.ip(), self.place.at());
         format!(
             "unless that is intended, allow {port} from {from} to {to} and its replies in that firewall {at}"
         )
@@ -82,24 +102,35 @@ impl Seen<'_> {
     /// The command that accepts this traffic, and no other, in the chain of a rule.
     fn accept_command(&self, rule: &RuleId) -> Option<String> {
         let Headers { protocol: number, source, destination, .. } = self.journey.last;
-        let (table, chain, from, to) = (&rule.table, &rule.chain, source.ip(), destination.ip());
+        let (table, chain) = (&rule.table, &rule.chain);
         // A firewall manager would undo the command, or refuse it.
         if !(is_shell_word(table) && is_shell_word(chain)) || table == "firewalld" || chain.starts_with("ufw")
         {
             return None;
         }
-        let (end, port) =
-            if self.is_reply { ("sport", source.port()) } else { ("dport", destination.port()) };
+        let [mut from, mut to] = [source, destination].map(|end| end.ip().to_string());
+        let (end, port, side, client) = if self.is_reply {
+            ("sport", source.port(), 'o', &mut to)
+        } else {
+            ("dport", destination.port(), 'i', &mut from)
+        };
+        let mut device = None;
+        if let Some((name, subnet)) = self.client_network() {
+            *client = subnet.to_string();
+            device = Some(name);
+        }
         let name = [(protocol::TCP, "tcp"), (protocol::UDP, "udp")].into_iter().find(|(of, _)| *of == number);
         Some(if let Some(iptables) = rule.iptables() {
+            let device = device.map(|name| format!("-{side} {name} ")).unwrap_or_default();
             let ports = name.map_or_else(|| number.to_string(), |(_, name)| format!("{name} --{end} {port}"));
-            format!("{iptables} -t {table} -I {chain} -s {from} -d {to} -p {ports} -j ACCEPT")
+            format!("{iptables} -t {table} -I {chain} {device}-s {from} -d {to} -p {ports} -j ACCEPT")
         } else {
+            let device = device.map(|name| format!("{side}ifname {name} ")).unwrap_or_default();
             let ports = name
                 .map_or_else(|| format!("meta l4proto {number}"), |(_, name)| format!("{name} {end} {port}"));
-            let (family, ip) = (rule.family(), if from.is_ipv4() { "ip" } else { "ip6" });
+            let (family, ip) = (rule.family(), if source.is_ipv4() { "ip" } else { "ip6" });
             format!(
-                "nft insert rule {family} {table} {chain} {ip} saddr {from} {ip} daddr {to} {ports} accept"
+                "nft insert rule {family} {table} {chain} {device}{ip} saddr {from} {ip} daddr {to} {ports} accept"
             )
         })
     }
