@@ -27,6 +27,7 @@ mod key;
 mod live_restore;
 mod machine;
 mod managers;
+mod migration;
 mod multicast;
 mod names;
 mod nat;

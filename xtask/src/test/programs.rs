@@ -11,7 +11,7 @@ use overlay_lab::Release;
 use super::{
     Options, booted, conformance, earlier, host_software, kubernetes, release, runtimes, tier::Tier,
 };
-use crate::{build, docker, project};
+use crate::{build, conda, docker, project};
 
 /// The variable with the packages that labs mount over `/usr`.
 pub(super) const HOST_SOFTWARE: &str = "OVERLAY_HOST_SOFTWARE_DIR";
@@ -38,6 +38,10 @@ pub(super) fn prepare(tier: Tier, options: &Options) -> Result<Programs> {
             programs.push(("OVERLAY_ENGINE_DIR", docker::engine()?));
             programs.push(("OVERLAY_RUNTIMES_DIR", runtimes::unpack()?));
             programs.push((HOST_SOFTWARE, host_software::unpack()?));
+            if !options.selection().is_part_of_ci() {
+                let traefik = || Ok(conda::install("traefik", &["traefik>=3.6"])?.join("traefik"));
+                programs.extend(optional("OVERLAY_TRAEFIK", traefik)?);
+            }
         }
         Tier::KubeProxy => {
             programs.extend(optional("OVERLAY_KUBERNETES_DIR", kubernetes::current)?);
