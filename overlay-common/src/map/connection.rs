@@ -139,7 +139,7 @@ impl Connection {
     pub const ACCEPTED: u16 = 1 << 11;
     /// With `ACCEPTED`: the peer is a socket of the endpoint's own node, which no rule can deny.
     pub const OWN_NODE: u16 = 1 << 12;
-    /// With `SERVICE`: a container has addressed a published port or a host port of a node, in place of a VIP.
+    /// With `SERVICE`: a container has addressed a published port, a host port of a node or a host gateway, in place of a VIP.
     pub const PUBLISHED: u16 = 1 << 13;
     /// With `BYPASS` or `ALIAS`: the backend is on this node. `host_port` is its port, where the replies are outbound.
     pub const LOCAL: u16 = 1 << 14;

@@ -57,6 +57,7 @@ map_type! {
         pub is_wildcard: u8,
         pad: [u8; 3],
         /// For a container's host port, its network's VNI in host order; `vip` is then the container's address. Else 0.
+        /// The entry of a host gateway has its VNI too, the host's address as `vip`, and 0 as `vip_port`.
         pub vni: u32,
     } size 32, align 8
 }

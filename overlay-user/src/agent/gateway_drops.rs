@@ -1,4 +1,4 @@
-//! Notices Docker containers that take their gateway for the host, as it is on a bridge.
+//! Notices Docker containers that take their gateway for the host, in a network that has no host gateway.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 use overlay_common::{DropReason, Vni};
 use overlay_model::{
     datapath::DropCount,
-    problem::{Problem, ProblemCode},
+    problem::{Problem, ProblemCode, Setup},
     tables::state::State,
 };
 use overlay_util::words::{list, quoted};
@@ -33,7 +33,7 @@ impl GatewayDrops {
         let cluster = state.cluster()?;
         let local = state.bindings().filter_map(|(id, _)| cluster.endpoints.get(id));
         let mut networks = local
-            .filter(|endpoint| endpoint.is_dockers())
+            .filter(|endpoint| endpoint.is_dockers() || state.setup() == Setup::Swarm)
             .filter_map(|endpoint| cluster.networks.get(endpoint.network.as_str()))
             .peekable();
         if networks.peek().is_some() || self.counts.is_none() {
@@ -44,7 +44,7 @@ impl GatewayDrops {
             .map(|network| quoted(network.display_name()))
             .collect();
         let message = format!(
-            "the gateway of network {} has refused packets: unlike a bridge's, it is not the host",
+            "the gateway of network {} has refused packets: in that network, it does not stand for the host",
             list(&names)
         );
         (!names.is_empty()).then(|| Problem::new(ProblemCode::GatewayAddressed, message))

@@ -67,6 +67,7 @@ async fn open(
 }
 
 async fn install(agent: &mut Agent, cluster: Event) -> anyhow::Result<()> {
+    agent.state.restore_host_gateways(agent.reconciler.installed());
     agent.start(Some(cluster)).await?;
     if let Some(error) = agent.reconciler.error() {
         bail!("{error}");

@@ -1,6 +1,6 @@
 //! The optional parts of an engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use overlay_api::{
@@ -58,6 +58,9 @@ pub(crate) trait Store: Sync {
 
     /// Whether a network is translated although nobody has chosen its routing mode.
     async fn is_translated_by_default(&self, network: &str) -> bool;
+
+    /// The networks whose gateway may stand for the host. Those of earlier versions keep their behaviour.
+    async fn with_host_gateway(&self) -> BTreeSet<String>;
 
     /// The objects that are stored but not in effect.
     async fn rejected(&self) -> Rejected;

@@ -16,6 +16,7 @@ mod dns;
 mod faults;
 mod flows;
 mod full;
+mod host_gateway;
 mod host_ports;
 mod hostile;
 mod join;

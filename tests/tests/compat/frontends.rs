@@ -104,7 +104,14 @@ fn upgrade_plain_host(previous: PathBuf) -> Result<()> {
     }
     let client = Netns::new("ovt-cports-outside")?;
     fleet.lab.underlay.attach(&client, "eth0", addresses::OUTSIDE.v4.into(), 24, "outside")?;
-    upgrade(&mut fleet.lab.hosts[0], &current, &client, &[8000, 8100, 8200])
+    upgrade(&mut fleet.lab.hosts[0], &current, &client, &[8000, 8100, 8200])?;
+    let (host, web) = (&fleet.lab.hosts[0], &container(&fleet.lab, "web").netns);
+    let _server = Backend::serve(&host.netns, "host", 5432)?;
+    let reaches =
+        |ip| matches!(client::ask(web, Protocol::Tcp, (ip, 5432).into()), Ok(Outcome::Answered { .. }));
+    let reached = [host.vtep, [10, 1, 0, 254].into()].map(reaches);
+    ensure!(reached == [true, false], "an upgrade must not make the gateway stand for the host: {reached:?}");
+    Ok(())
 }
 
 fn upgrade_kubernetes_node(previous: PathBuf) -> Result<()> {

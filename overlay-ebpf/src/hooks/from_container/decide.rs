@@ -144,9 +144,9 @@ stage!(
     fn mark_balanced(pkt: &mut Skb, cx: &mut ContextCell) -> Result<(), DropReason> {
         let tracking = &cx.get()?.tracking;
         let may_open = tracking.key().protocol != protocol::TCP || tcp::is_syn(tracking.headers.flags);
-        if may_open
-            && tracking.connection().flags & (Connection::SERVICE | Connection::REPLY) == Connection::SERVICE
-        {
+        // A connection to a host gateway has no backend yet.
+        let kind = Connection::SERVICE | Connection::REPLY | Connection::PUBLISHED;
+        if may_open && tracking.connection().flags & kind == Connection::SERVICE {
             pkt.set_mark(mark::BALANCED);
         }
         Ok(())

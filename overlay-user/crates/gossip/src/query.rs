@@ -1,7 +1,7 @@
 //! Read-only queries on the `Gossip` handle.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -41,6 +41,12 @@ impl Gossip {
         let (now, events) = self.engine.lock().await.current().since(*serial);
         *serial = now;
         events
+    }
+
+    /// The networks whose gateway may stand for the host.
+    #[doc(hidden)]
+    pub async fn with_host_gateway(&self) -> BTreeSet<String> {
+        self.engine.lock().await.machine.with_host_gateway()
     }
 
     /// A counter that changes whenever the effective cluster does.

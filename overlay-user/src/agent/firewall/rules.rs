@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use overlay_host::firewall::{ForwardRules, Interface, RestrictedPort, Rules};
 use overlay_model::{
-    cluster::{Cluster, EndpointId, FrontendKind, NodeFrontend, NodePort, Protocol, ServiceId},
+    cluster::{Cluster, EndpointId, FrontendKind, Network, NodeFrontend, NodePort, Protocol, ServiceId},
     config::KEY_PORT,
     tables::state::State,
 };
@@ -50,7 +50,7 @@ impl Firewall {
                 deny_exemptions: state.deny_exemptions(id.network()),
                 avoided_ports: Vec::new(),
                 mesh_ports: meshed.map(|port| port.at).collect(),
-                closed_ports: (network.publish && !self.egress_config.is_set).then(|| self.own_ports()),
+                closed_ports: self.opens_all_ports(network).then(|| self.own_ports()),
                 masqueraded_clients: state.masqueraded_clients(id.network(), &restricted),
                 shares_ports: network.publish,
                 forward_rules: match (network.publish, self.config.forward_rules) {
@@ -84,6 +84,15 @@ impl Firewall {
             }
         }
         Rules { interfaces, translations }
+    }
+
+    /// Whether a network's containers reach any port at the host's own addresses.
+    pub(in crate::agent) fn opens_host(&self, network: &Network) -> bool {
+        self.opens_all_ports(network) || network.egress && !self.egress_config.allow.is_empty()
+    }
+
+    fn opens_all_ports(&self, network: &Network) -> bool {
+        network.publish && !self.egress_config.is_set
     }
 
     fn restricted_ports(

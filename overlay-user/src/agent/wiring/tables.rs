@@ -26,6 +26,7 @@ impl Part for Tables {
         if let Some(bpf) = agent.reconciler.datapath.bpf_mut() {
             bpf.finish_load();
         }
+        agent.update_host_gateways().await;
         if let Some(desired) = agent.state.tables() {
             let _retried_by_audit = agent.reconciler.sync(&desired);
         }
@@ -33,8 +34,8 @@ impl Part for Tables {
     }
 
     async fn audit(&self, agent: &mut Agent) {
-        // A loader that has crashed sends no update.
-        if agent.reconciler.is_waiting() {
+        // A loader that has crashed sends no update, and neither does a lineage that arrives after its network.
+        if agent.reconciler.is_waiting() || agent.update_host_gateways().await {
             self.sync(agent).await;
         }
         let _kept_for_status = agent.reconciler.audit(|| agent.state.tables());
@@ -43,5 +44,18 @@ impl Part for Tables {
 
     fn is_behind(&self, agent: &Agent) -> bool {
         !agent.reconciler.is_current()
+    }
+}
+
+impl Agent {
+    /// Finds the networks whose gateway stands for the host, and returns whether they changed.
+    async fn update_host_gateways(&mut self) -> bool {
+        let Some(store) = self.engine.store() else { return false };
+        let names = store.with_host_gateway().await;
+        let Some(cluster) = self.state.cluster() else { return false };
+        let networks = names.iter().filter_map(|name| cluster.networks.get(name));
+        let vnis = networks.filter(|network| self.firewall.opens_host(network)).map(|network| network.vni);
+        let vnis = vnis.collect();
+        self.state.set_host_gateways(vnis)
     }
 }

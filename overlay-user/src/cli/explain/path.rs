@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use overlay_api::types::{
     EndpointInfo, Flow, FlowVerdict, NetworkInfo, NodeInfo, NodeState, PublishedInfo, RouteInfo, ServiceInfo,
 };
+use overlay_common::dns;
 use overlay_host::traffic::Probe;
 use overlay_model::names::{Kind, Named as _, resolve};
 use overlay_util::words::quoted;
@@ -170,7 +171,8 @@ impl Directory {
             .collect::<Result<Vec<_>>>()?;
         let best = all.into_iter().max_by_key(|(_, network)| (contains(network, address), network.egress));
         let (client, network) = best.context("the container has no endpoint")?;
-        let node = self.node_at(address).map(str::to_owned);
+        let own_node = may_be_host(&network, address, probe).then_some(client.node.as_str());
+        let node = self.node_at(address).or(own_node).map(str::to_owned);
         let published = node.as_ref().and_then(|_| self.published_at(probe));
         // From another network, the connection is masqueraded, and its backend cannot be told.
         let service = published.filter(|service| self.distance(&client.network, &service.network) < 2);
@@ -219,6 +221,13 @@ impl Directory {
 /// Whether an address is in a subnet of a network.
 pub(super) fn contains(network: &NetworkInfo, address: IpAddr) -> bool {
     network.subnets.iter().any(|subnet| subnet.parse::<IpNet>().is_ok_and(|subnet| subnet.contains(&address)))
+}
+
+/// Whether a probe is for a gateway that may stand for the client's host. The gateway itself replies to pings and DNS queries.
+fn may_be_host(network: &NetworkInfo, address: IpAddr, probe: Probe) -> bool {
+    network.egress
+        && network.gateways.iter().any(|gateway| gateway.parse() == Ok(address))
+        && probe.port().is_some_and(|port| !network.dns || port != dns::PORT)
 }
 
 impl Path {

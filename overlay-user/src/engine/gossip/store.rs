@@ -1,6 +1,6 @@
 //! Writes edits to the replicated store, and lists the records that lost a conflict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use overlay_api::{
@@ -109,6 +109,10 @@ impl Store for GossipEngine {
 
     async fn is_translated_by_default(&self, network: &str) -> bool {
         self.gossip.change(|machine| machine.is_translated_by_default(network)).await
+    }
+
+    async fn with_host_gateway(&self) -> BTreeSet<String> {
+        self.gossip.with_host_gateway().await
     }
 
     async fn rejected(&self) -> Rejected {

@@ -247,11 +247,9 @@ fn mtu(site: &ComposeLab) -> Result<()> {
 }
 
 fn host_proxy(site: &ComposeLab) -> Result<()> {
-    site.write_compose(
-        &example().replace("image: nginx", "image: nginx\n    extra_hosts: ['db:10.60.0.1']"),
-    )?;
+    site.write_compose(&example())?;
     site.sh(1, "docker compose up -d web")?;
-    site.reports(1, "`extra_hosts` of")?;
+    site.prints(1, "docker exec shop-web-1 getent hosts web.shop.internal", "10.60.0.")?;
     ensure!(!status_field(site.engine(1)?, "notes")?.contains("see no ports"), "control");
     site.sh(1, "docker run -d -v /run/docker.sock:/run/docker.sock redis")?;
     site.reports(1, "see no ports")?;
@@ -296,11 +294,15 @@ fn udp_at_loopback(site: &ComposeLab) -> Result<()> {
 }
 
 fn gateway(site: &ComposeLab) -> Result<()> {
-    site.write_compose(&example())?;
-    site.sh(0, "docker compose up -d web")?;
-    site.prints(0, "docker exec shop-web-1 getent hosts web.shop.internal", "10.60.0.")?;
+    site.write_compose(
+        &example().replace("image: nginx", "image: nginx\n    extra_hosts: ['host:10.60.0.1']"),
+    )?;
+    site.sh(0, "docker compose up -d web; docker run -d --network host nginx")?;
+    site.prints(0, &format!("docker exec shop-web-1 {FETCH} http://host"), " 10.60.0.")?;
     ensure!(!status_field(site.engine(0)?, "notes")?.contains("gateway_addressed"), "control");
-    site.sh(0, &format!("! docker exec shop-web-1 {FETCH} http://10.60.0.1"))?;
+    site.hosts.network_create(0, "closed", "10.61.0.0/24", &["--opt", "egress"])?;
+    site.sh(0, "docker run -d --name client --network closed redis")?;
+    site.sh(0, &format!("! docker exec client {FETCH} http://10.61.0.1"))?;
     site.reports(0, "gateway_addressed")
 }
 

@@ -22,8 +22,6 @@ pub(crate) struct Settings {
     pub(crate) ports: Vec<PortPublish>,
     /// Whether it or its image exposes a port.
     pub(crate) exposes: bool,
-    /// The addresses of `--add-host`.
-    pub(crate) extra_hosts: Vec<String>,
     /// Whether `--sysctl` makes it a router.
     pub(crate) forwards: bool,
     /// The path of its network namespace.
@@ -88,12 +86,6 @@ impl Settings {
                 || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),
             domains: resolv_conf.get_search().cloned().unwrap_or_default(),
             exposes: config.exposed_ports.as_ref().is_some_and(|ports| !ports.is_empty()),
-            extra_hosts: host
-                .extra_hosts
-                .iter()
-                .flatten()
-                .filter_map(|entry| Some(entry.split_once(':')?.1.to_owned()))
-                .collect(),
             ports: ports(&host, config.exposed_ports.unwrap_or_default()),
             forwards: host
                 .sysctls

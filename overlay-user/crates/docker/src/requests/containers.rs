@@ -50,12 +50,6 @@ impl Reviewed<'_> {
             if self.has_silent_resolver(container, &settings.servers) {
                 report("a gateway that serves it no DNS is the resolver of", table::OWN_GATEWAY);
             }
-            if settings.extra_hosts.iter().any(|ip| network.create.gateways.contains(ip)) {
-                report(
-                    "the gateway has none of the host's ports, but is in the `extra_hosts` of",
-                    table::HOST_GATEWAY,
-                );
-            }
         }
         found.extend(by_fault.into_iter().map(|((fault, fix), names)| {
             Problem::new(ProblemCode::OptionIgnored, format!("{fault} {}", list(names))).with_fix(fix)

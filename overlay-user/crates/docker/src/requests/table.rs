@@ -20,7 +20,6 @@ pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
 pub(super) const HOST_MODE: &str =
     "the ports work; in `dockerswarm_sd_configs`, use the role `nodes` with that `port`";
-pub(super) const HOST_GATEWAY: &str = "write `host-gateway` in place of that address";
 pub(super) const OWN_GATEWAY: &str =
     "set `dns:` to the gateway of one of its networks that has the option `dns`";
 const NO_ROUTING: &str = "remove it; egress is masqueraded, and clients reach only published ports";
@@ -129,7 +128,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "hostname", Honoured, "it resolves on all hosts";
     "domainname", Honoured, BY_DOCKER;
     "extra_hosts", Honoured, BY_DOCKER;
-    "extra_hosts: the gateway", Reported(NOTE, &[]), HOST_GATEWAY;
+    "extra_hosts: the gateway", Honoured, "in a new network with `publish`, it stands for the host; in another network, `status` notes the refused packets";
     "links", Honoured, "Compose starts the linked service on the same host";
     "external_links", Honoured, "Docker applies it to local containers";
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";

@@ -20,7 +20,9 @@ pub(super) struct Past {
 impl Past {
     /// The lineage of an edit; `None` if a version before 0.4.0 has made it.
     pub(super) fn lineage(&self, key: &Key, stamp: &Stamp) -> Option<&Lineage> {
-        self.lineages.get(key)?.values().find(|lineage| lineage.stamp == *stamp)
+        let replicas = self.lineages.get(key)?.values().filter(|lineage| lineage.stamp == *stamp);
+        // The replicas of 0.4.0 lack these fields.
+        replicas.min_by_key(|lineage| (!lineage.has_host_gateway, !lineage.has_routing))
     }
 
     /// Whether an edit had been replaced or deleted before some checkpoint.

@@ -325,8 +325,8 @@ problem_codes! {
         "a directly routed node is older than 0.4.0, so a filter on one port, protocol or address causes no fallback to VXLAN",
         "upgrade that node, or set the network's routing mode to translated or vxlan";
     GatewayAddressed, "gateway_addressed", Note,
-        "a Docker container has lately sent to its gateway, which unlike a bridge's is not the host",
-        "connect to an address of the host, such as `host-gateway`; `overlay flows --denied` names the container";
+        "a Docker container has lately sent to its gateway, which does not stand for the host in that network",
+        "connect to an address of the host, such as `host-gateway`, or create the network anew with the option `publish`; `overlay flows --denied` names the container";
     UdpEvictable, "udp_evictable", Note,
         "the connection table or the external clients' quota is a fifth full; from about a quarter, a flood can evict new UDP flows",
         "if UDP matters, raise connections.max and connections.max_external; `overlay connections` lists the clients";

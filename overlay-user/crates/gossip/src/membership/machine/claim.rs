@@ -50,8 +50,17 @@ impl Machine {
         };
         let has_routing = inherited.is_some_and(|lineage| lineage.has_routing && lineage.created == created);
         let key = R::key(id);
-        let lineage =
-            Lineage { stamp, created, run, is_undo: false, knew, settings, deleted_with: None, has_routing };
+        let lineage = Lineage {
+            stamp,
+            created,
+            run,
+            is_undo: false,
+            knew,
+            settings,
+            deleted_with: None,
+            has_routing,
+            has_host_gateway: inherited.is_some_and(|lineage| lineage.has_host_gateway),
+        };
         self.publish(MetaKey::lineage(&key), Some(Record::Meta(Meta::Lineage(lineage))));
         self.publish(key, Some(record.record()));
     }

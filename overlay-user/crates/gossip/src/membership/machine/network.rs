@@ -1,5 +1,7 @@
 //! Creating and deleting networks.
 
+use std::collections::BTreeSet;
+
 use overlay_common::Vni;
 use overlay_model::cluster::error::MembershipError;
 
@@ -77,8 +79,19 @@ impl Machine {
         // A node without route support may have deleted an earlier network of this name and left its routes behind.
         self.delete_routes(name)?;
         self.delete_policies(name)?;
+        let first = self.changes.len();
         self.claim(&name.to_owned(), |stamp| NetworkRecord { stamp, network: Some(network), history: None })?;
+        self.amend_lineages(first, |lineage| lineage.has_host_gateway = true);
         Ok(vni)
+    }
+
+    /// The networks whose gateway may stand for the host.
+    pub(crate) fn with_host_gateway(&self) -> BTreeSet<String> {
+        let networks = &self.known.index().definitions;
+        let created_with_it = networks.entries().filter(|(name, record, _)| {
+            networks.lineage(name, record).is_some_and(|lineage| lineage.has_host_gateway)
+        });
+        created_with_it.map(|(name, ..)| name.clone()).collect()
     }
 
     /// The stamp with which a network was deleted.

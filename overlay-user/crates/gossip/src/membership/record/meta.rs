@@ -167,6 +167,9 @@ pub struct Lineage {
     /// Whether the network was created with a routing mode, and not with the cluster's default.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_routing: bool,
+    /// Whether the network's gateway may stand for the host. A network from before 0.5.0 never gets that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_host_gateway: bool,
 }
 
 /// Replaces any number of tombstones: of the objects that the author has seen, all but the survivors are deleted.

@@ -44,14 +44,16 @@ impl State {
         }
         tables.remove_local_vips(cluster, underlay);
         for network in cluster.networks.values() {
-            let has_services =
-                self.with_routed_services.contains(&network.name) || self.translates_published(network);
+            let has_services = self.with_routed_services.contains(&network.name)
+                || self.translates_published(network)
+                || self.has_host_gateway(network);
             tables.add_gateway(network, has_services, self.dns_device);
         }
         self.add_routes(&mut tables, cluster);
         self.add_ingress_routes(&mut tables, cluster);
         self.add_xdp_ports(&mut tables, underlay);
         self.add_container_ports(&mut tables, cluster, underlay);
+        self.add_host_gateways(&mut tables, cluster, underlay);
         self.add_listeners(&mut tables, cluster, underlay, |_| true);
         self.add_policies(&mut tables, cluster, &Part::EVERYTHING);
         Some(tables)
@@ -97,12 +99,8 @@ impl State {
                     published: published || host && self.translates_published(network),
                     policy: is_recorded,
                 };
-                fdb_entries.extend(tables.add_addresses(
-                    network,
-                    endpoint,
-                    target,
-                    self.has_services(network),
-                ));
+                let is_translated = self.has_services(network) || !host && self.has_host_gateway(network);
+                fdb_entries.extend(tables.add_addresses(network, endpoint, target, is_translated));
                 let host_end = if let PortPeer::Host { end } = behind { end } else { None };
                 let port = Port {
                     egress: is_egress,

@@ -139,11 +139,7 @@ impl State {
             let dead = cluster.dead_nodes.iter().flat_map(|node| node.addresses.iter().copied());
             let nodes = nodes.flat_map(|node| self.reachable_addresses(underlay, node));
             for ip in nodes.chain(dead).chain(host_addresses(underlay)) {
-                let at = PublishedMatch {
-                    protocol: PublishedKey::FROM_CONTAINER,
-                    ..PublishedMatch::host_address(ip)
-                };
-                tables.published.insert(at, None);
+                tables.published.insert(node_address(ip), None);
             }
         }
     }
@@ -206,6 +202,11 @@ fn close_dead_ports(tables: &mut Tables, cluster: &Cluster) {
     }
 }
 
+/// The entry that lists an address at which containers reach a node.
+pub(super) const fn node_address(address: IpAddr) -> PublishedMatch {
+    PublishedMatch { protocol: PublishedKey::FROM_CONTAINER, ..PublishedMatch::host_address(address) }
+}
+
 const fn from_container(at: NodePort, address: IpAddr) -> PublishedMatch {
     PublishedMatch {
         protocol: at.protocol.number() | PublishedKey::FROM_CONTAINER,
@@ -224,7 +225,7 @@ pub(super) fn node_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
 }
 
 /// The addresses at which this host's published ports are open.
-fn host_addresses(underlay: &Underlay) -> impl Iterator<Item = IpAddr> {
+pub(super) fn host_addresses(underlay: &Underlay) -> impl Iterator<Item = IpAddr> {
     underlay.local_ips.iter().copied().filter(|ip| match ip {
         IpAddr::V4(ip) => !ip.is_loopback(),
         IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
