@@ -20,7 +20,8 @@ use crate::site::{ROUTED, TIMEOUT, fleet, ok, sh, wait_healthy};
 const GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 254));
 const GATEWAY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 1, 0, 0, 0, 0, 0, 0xfe));
 const PORT: u16 = 5432;
-const GOSSIP_PORT: u16 = 7950;
+/// The port of the Docker plugin's key server, which is closed to containers.
+const KEY_PORT: u16 = 7951;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The containers `a` and `b` on the first host, and `c` on the second. The first host listens on `PORT`.
@@ -125,8 +126,9 @@ fn the_gateway_gives_no_further_access() -> Result<()> {
     let host = &fleet.lab.hosts[0];
     let reaches =
         |name, port| [host.vtep, GATEWAY].map(|to| connect(netns(&fleet, name), (to, port)).is_ok());
-    connect(&fleet.lab.hosts[1].netns, (host.vtep, GOSSIP_PORT)).context("control")?;
-    assert_eq!(reaches("a", GOSSIP_PORT), [false; 2]);
+    let _key_server = host.netns.listen_tcp((Ipv4Addr::UNSPECIFIED, KEY_PORT))?;
+    connect(&fleet.lab.hosts[1].netns, (host.vtep, KEY_PORT)).context("control")?;
+    assert_eq!(reaches("a", KEY_PORT), [false; 2]);
     for (rules, is_allowed) in [
         ("--deny-to nodes", false),
         ("--allow-to nodes", true),
@@ -145,7 +147,7 @@ fn the_gateway_gives_no_further_access() -> Result<()> {
         assert_eq!(reaches("b", PORT), [false; 2]);
         let report: Value =
             serde_json::from_str(&sh(host, &format!("! overlay explain a {to} {PORT} -o json"))?)?;
-        let remedy = report["cause"]["fix"].as_str().and_then(|fix| fix.split_once("run: "));
+        let remedy = report["remedy"].as_str().and_then(|fix| fix.split_once("run: "));
         sh(host, remedy.with_context(|| format!("no command in {report}"))?.1)?;
         assert_eq!(reaches("b", PORT), [true; 2], "the remedy covers the network");
         ensure!(connect(&fleet.lab.hosts[1].netns, (host.vtep, PORT)).is_err(), "the remedy opens the LAN");
