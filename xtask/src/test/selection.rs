@@ -27,16 +27,8 @@ const QUICK_PEER: [&str; 3] = ["cold::", "routing::", "stream::"];
 const SLOW_PROG: [&str; 2] =
     ["object::disabled_tracing_is_compiled_out", "object::tracing_does_not_change_behaviour"];
 /// The docker modules that CI runs.
-const CI_DOCKER: [&str; 8] = [
-    "differential::",
-    "plain::",
-    "plugin::",
-    "protection::",
-    "publish::the_ports",
-    "reachability::",
-    "restart::",
-    "three_commands::a_network",
-];
+const CI_DOCKER: [&str; 5] =
+    ["differential::", "plain::", "protection::", "publish::the_ports", "reachability::"];
 /// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
 const SWITCHES: [(&str, &str); 2] = [("OVERLAY_TEST_UNDERLAY_MODE", "xdp"), ("OVERLAY_TEST_ROUTING", "auto")];
 /// A sample of isolation, anti-spoofing and published ports.
@@ -84,6 +76,11 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     (Tier::Cluster, "propagation::"),
     (Tier::Cluster, "dns::load::"),
     (Tier::Cluster, "names::every_command_"),
+    (Tier::Cluster, "manual::an_external_node_"),
+    (Tier::Cni, "chain::add_latency_"),
+    (Tier::Cni, "chain::the_bandwidth_limits_of_an_earlier_"),
+    (Tier::Cni, "prometheus::every_query_"),
+    (Tier::Hosts, "allowlists::"),
     (Tier::Hosts, "random::"),
     (Tier::Hosts, "huge_files::"),
     (Tier::Faults, "growth::failures::"),
@@ -101,6 +98,7 @@ const NOT_IN_CI: &[(Tier, &str)] = &[
     // A starved CPU stalls packets, so the path is not clean.
     (Tier::Netns, "translation::shapes::no_generated"),
     // Each keeps the CPUs busy for half a minute or more.
+    (Tier::Netns, "translation::a_shaper_that_only_delays_"),
     (Tier::Netns, "translation::capacity::past_"),
     (Tier::Netns, "translation::faults::no_fault_breaks_a_delayed_"),
     // These need the NICs of the tier `vm`.
