@@ -24,7 +24,7 @@ use anyhow::{Context as _, Result};
 use ipnet::IpNet;
 use overlay_api::{
     client::Client,
-    types::{EndpointInfo, NetworkInfo, Problem, Retransmitted, TraceReport, TraceStart, TracedPacket},
+    types::{EndpointInfo, Problem, Retransmitted, TraceReport, TraceStart, TracedPacket},
 };
 use overlay_bpf::{KernelDropped, KernelDrops};
 use overlay_common::header::protocol;
@@ -337,10 +337,7 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
     let mut note = |place: &Place, error: &anyhow::Error| untraced.push(format!("{}: {error:#}", place.name));
     let mut own = Inspector::start(host.clone(), &start).map_err(|error| note(&host, &error.into())).ok();
     if let Some(own) = &mut own {
-        let networks: Vec<NetworkInfo> = client.get("/v1/networks").await?;
-        let attached = networks.iter().filter(|network| network.egress || network.host);
-        own.subnets =
-            attached.flat_map(|network| &network.subnets).filter_map(|it| it.parse().ok()).collect();
+        own.subnets = firewall::client_subnets(client).await?;
     }
     let (mut containers, mut missing_ips) = (Vec::new(), Vec::new());
     let endpoints: Vec<EndpointInfo> =

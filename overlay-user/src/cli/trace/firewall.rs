@@ -2,8 +2,12 @@
 
 use std::net::IpAddr;
 
+use anyhow::Result;
 use ipnet::IpNet;
-use overlay_api::types::{Problem, TracedDnat};
+use overlay_api::{
+    client::Client,
+    types::{NetworkInfo, Problem, TracedDnat},
+};
 use overlay_common::{DropReason, header::protocol};
 use overlay_host::{
     firewall::{
@@ -285,6 +289,13 @@ impl Seen<'_> {
             format!("find the rule whose counter grows: {}", self.run_there(&command)),
         ))
     }
+}
+
+/// The subnets of the networks whose containers may reach this host.
+pub(super) async fn client_subnets(client: &Client) -> Result<Vec<IpNet>> {
+    let networks: Vec<NetworkInfo> = client.get("/v1/networks").await?;
+    let attached = networks.iter().filter(|network| network.egress || network.host);
+    Ok(attached.flat_map(|network| &network.subnets).filter_map(|subnet| subnet.parse().ok()).collect())
 }
 
 /// Names a rule that drops the ICMP errors of path MTU discovery.
