@@ -32,7 +32,7 @@ impl IdentityServer {
     /// Starts a server in `netns` that replies with `name`.
     pub fn serve(netns: &Netns, name: &str) -> Result<Self> {
         let socket = netns
-            .enter(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, PORT)))?
+            .bind_udp((Ipv6Addr::UNSPECIFIED, PORT))
             .with_context(|| format!("cannot listen in {}", netns.name()))?;
         socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
         let stop = Arc::new(AtomicBool::new(false));

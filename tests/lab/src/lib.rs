@@ -31,6 +31,7 @@ mod netns;
 mod nics;
 pub mod oci;
 mod parallel;
+mod port;
 mod programs;
 mod random;
 mod receive;
@@ -65,6 +66,7 @@ pub use crate::{
     netns::{Netns, inside},
     nics::{UNDERLAY_NICS, take_nic},
     parallel::map_parallel,
+    port::when_released,
     random::{Random, first_seed},
     receive::{Receive, uninterrupted},
     release::Release,

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::command::run;
+use crate::{command::run, port::when_released};
 
 /// Where `ip netns` keeps its names.
 const NETNS_DIR: &str = "/run/netns";
@@ -92,12 +92,12 @@ impl Netns {
 
     /// Binds a UDP socket in the namespace.
     pub fn bind_udp(&self, at: impl ToSocketAddrs + Send) -> Result<UdpSocket> {
-        Ok(self.enter(|| UdpSocket::bind(at))??)
+        Ok(self.enter(move || when_released(|| UdpSocket::bind(&at)))??)
     }
 
     /// Listens for TCP connections in the namespace.
     pub fn listen_tcp(&self, at: impl ToSocketAddrs + Send) -> Result<TcpListener> {
-        Ok(self.enter(|| TcpListener::bind(at))??)
+        Ok(self.enter(move || when_released(|| TcpListener::bind(&at)))??)
     }
 
     /// The address to bind to receive traffic for `ip`: `ip` itself if it is local, or the wildcard address for a VIP.

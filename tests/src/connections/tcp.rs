@@ -54,8 +54,8 @@ impl Listeners {
     /// Listens on `port` of all backends, in both families.
     pub fn new(lab: &Lab, port: u16) -> Self {
         let listeners = BACKENDS.map(|name| {
-            let bind = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, port));
-            let listener = container(lab, name).netns.enter(bind).expect("inside").expect("bound");
+            let listener =
+                container(lab, name).netns.listen_tcp((Ipv6Addr::UNSPECIFIED, port)).expect("bound");
             listen(&listener, i32::MAX).expect("the longest accept queue");
             (listener, name)
         });

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use overlay_lab::{inside, map_parallel, run};
+use overlay_lab::{inside, map_parallel, run, when_released};
 
 use super::{
     containers::{CONTAINERS, Container, PORT},
@@ -65,7 +65,8 @@ pub(super) fn running(setup: &dyn Setup) -> Result<Vec<Running>> {
 pub(super) fn connect_all(containers: &[Running], targets: &[SocketAddr]) -> Result<Vec<Arrival>> {
     let mut listeners = Vec::new();
     for (server, port) in containers.iter().flat_map(|server| PORTS.map(|port| (server, port))) {
-        let listener = inside(&server.netns, || TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)))??;
+        let listener =
+            inside(&server.netns, || when_released(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))))??;
         listener.set_nonblocking(true)?;
         listeners.push((server.container.name, listener));
     }

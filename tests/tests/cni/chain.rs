@@ -3,7 +3,7 @@
 
 use std::{
     io::{self, Read as _},
-    net::{IpAddr, TcpListener, TcpStream},
+    net::{IpAddr, TcpStream},
     thread,
     time::{Duration, Instant},
 };
@@ -28,7 +28,7 @@ const BYTES: u64 = 2_000_000;
 /// Sends to an address that is forwarded to port 80 of `to`. Returns the client address that `to` sees, and the rate in
 /// Mbit/s.
 fn transfer(from: &Netns, to: &Netns, address: (IpAddr, u16)) -> io::Result<(IpAddr, f64)> {
-    let listener = to.enter(|| TcpListener::bind("[::]:80")).expect("entered")?;
+    let listener = to.listen_tcp("[::]:80").expect("bound");
     let mut client = from.enter(|| TcpStream::connect_timeout(&address.into(), TIMEOUT)).expect("entered")?;
     let (mut server, peer) = listener.accept()?;
     server.set_read_timeout(Some(TIMEOUT))?;

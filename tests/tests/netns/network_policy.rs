@@ -49,8 +49,7 @@ pub(crate) fn apply(lab: &mut Lab, policies: String) {
 }
 
 fn listen(netns: &Netns) -> [TcpListener; 2] {
-    let bind = |port| TcpListener::bind((IpAddr::from([0_u16; 8]), port)).expect("bound");
-    netns.enter(|| [DB_PORT, OTHER_PORT].map(bind)).expect("entered")
+    [DB_PORT, OTHER_PORT].map(|port| netns.listen_tcp((IpAddr::from([0_u16; 8]), port)).expect("bound"))
 }
 
 fn connects(from: &Netns, to: impl Into<SocketAddr> + Send, is_expected: bool) -> bool {

@@ -45,7 +45,7 @@ impl Backend {
 
     /// Listens on one address.
     pub fn serve_at(netns: &Netns, name: &str, at: SocketAddr) -> Result<Self> {
-        let sockets = netns.enter(|| anyhow::Ok((TcpListener::bind(at)?, UdpSocket::bind(at)?)))?;
+        let sockets = netns.listen_tcp(at).and_then(|tcp| Ok((tcp, netns.bind_udp(at)?)));
         let (tcp, udp) = sockets.with_context(|| format!("cannot listen at {at} in {}", netns.name()))?;
         listen(&tcp, BACKLOG)?;
         sockopt::set_socket_recv_buffer_size_force(&udp, RECEIVE_BUFFER)?;

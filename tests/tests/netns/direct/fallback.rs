@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     thread,
     time::{Duration, Instant},
 };
@@ -23,7 +23,7 @@ fn filter(lab: &Lab, matches: &[String]) {
 /// Both ends of a connection from `a` to `b` in each family.
 fn connections(lab: &Lab) -> [(TcpStream, TcpStream); 2] {
     addresses(2).map(|ip| {
-        let listener = container(lab, "b").netns.enter(|| TcpListener::bind((ip, 7000))).expect("entered");
+        let listener = container(lab, "b").netns.listen_tcp((ip, 7000));
         let client = container(lab, "a")
             .netns
             .enter(|| TcpStream::connect_timeout(&(ip, 7000).into(), hang_timeout(Duration::from_secs(10))))
