@@ -337,7 +337,7 @@ pub(super) async fn serve(client: &Client, start: &str) -> Result<String> {
     let mut note = |place: &Place, error: &anyhow::Error| untraced.push(format!("{}: {error:#}", place.name));
     let mut own = Inspector::start(host.clone(), &start).map_err(|error| note(&host, &error.into())).ok();
     if let Some(own) = &mut own {
-        own.subnets = firewall::client_subnets(client).await?;
+        own.subnets = firewall::client_subnets(client).await.unwrap_or_default();
     }
     let (mut containers, mut missing_ips) = (Vec::new(), Vec::new());
     let endpoints: Vec<EndpointInfo> =

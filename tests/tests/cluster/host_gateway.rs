@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_lab::{Netns, Receive as _, until, wait_for};
+use overlay_lab::{Netns, Receive as _, hang_timeout, until, wait_for};
 use overlay_tests::{
     dns::dig,
     fleet::{Fleet, v4, v6},
@@ -79,6 +79,16 @@ impl Connection {
     }
 }
 
+/// Sends a request to a server that is bound to all addresses of the host.
+fn exchange_udp(client: &Netns, gateway: IpAddr, host: &Netns) -> Result<()> {
+    let (server, flow) = (host.bind_udp("[::]:8125")?, client.bind_udp("[::]:0")?);
+    flow.connect((gateway, 8125))?;
+    [&server, &flow].into_iter().try_for_each(|socket| socket.set_read_timeout(Some(hang_timeout(PAUSE))))?;
+    flow.send(b"?")?;
+    server.send_to(b"!", server.receive_from(&mut [0])?.1)?;
+    flow.receive(&mut [0]).map(drop).context("the reply does not come from the gateway")
+}
+
 #[test]
 fn the_gateway_stands_for_the_containers_own_host() -> Result<()> {
     let (mut fleet, listener) = lab("hostgw")?;
@@ -88,13 +98,15 @@ fn the_gateway_stands_for_the_containers_own_host() -> Result<()> {
         let connection = until("a connection", TIMEOUT, || open(client, (gateway, PORT), &listener))?;
         connection.exchange()?;
         ensure!(connection.source()? == source);
-
-        let (server, flow) = (hosts[0].netns.bind_udp("[::]:8125")?, client.bind_udp("[::]:0")?);
-        flow.connect((gateway, 8125))?;
-        [&server, &flow].into_iter().try_for_each(|socket| socket.set_read_timeout(Some(TIMEOUT)))?;
-        flow.send(b"?")?;
-        server.send_to(b"!", server.receive_from(&mut [0])?.1)?;
-        flow.receive(&mut [0]).context("the reply does not come from the gateway")?;
+        exchange_udp(client, gateway, &hosts[0].netns)?;
+    }
+    // The kernel now prefers other source addresses than the VTEP's, as on a host with a public and a private NIC.
+    hosts[0].netns.ip("address add 203.0.113.7/32 dev lo")?;
+    hosts[0].netns.ip("address add fd00:1:0:1::7/128 dev lo")?;
+    for gateway in [GATEWAY, GATEWAY_V6] {
+        until("UDP on a host with several addresses", TIMEOUT, || {
+            exchange_udp(client, gateway, &hosts[0].netns)
+        })?;
     }
     let other = hosts[1].netns.listen_tcp((Ipv4Addr::UNSPECIFIED, PORT))?;
     until("each host has its own", TIMEOUT, || open(netns(&fleet, "c"), (GATEWAY, PORT), &other))?;
@@ -114,7 +126,10 @@ fn the_gateway_stands_for_the_containers_own_host() -> Result<()> {
         ensure!(open(client, (GATEWAY, 8080), &backend)?.source()? == v4(1));
         Ok(())
     })?;
-    fleet.lab.hosts[0].restart_agent()?;
+    fleet.lab.hosts[0].stop_agent()?;
+    ok(&fleet.lab.hosts[0], "upgrade");
+    open(netns(&fleet, "a"), (GATEWAY, PORT), &listener).context("after `overlay upgrade`")?;
+    fleet.lab.hosts[0].start_agent()?;
     earlier.exchange()?;
     wait_healthy(&fleet);
     open(netns(&fleet, "a"), (GATEWAY, PORT), &listener)?.exchange()
@@ -122,7 +137,7 @@ fn the_gateway_stands_for_the_containers_own_host() -> Result<()> {
 
 #[test]
 fn the_gateway_gives_no_further_access() -> Result<()> {
-    let (fleet, _listener) = lab("hostgwrules")?;
+    let (mut fleet, _listener) = lab("hostgwrules")?;
     let host = &fleet.lab.hosts[0];
     let reaches =
         |name, port| [host.vtep, GATEWAY].map(|to| connect(netns(&fleet, name), (to, port)).is_ok());
@@ -158,5 +173,11 @@ fn the_gateway_gives_no_further_access() -> Result<()> {
     assert_eq!(reaches("a", PORT), [true; 2]);
     ok(host, "network update blue --publish=false");
     wait_for("egress alone does not reach the host", TIMEOUT, || reaches("a", PORT) == [false; 2]);
+
+    fleet.lab.hosts[0].append_config(&format!("[egress]\nallow = [\"{PORT}/tcp\"]\n"))?;
+    fleet.lab.hosts[0].restart_agent()?;
+    let _other = fleet.lab.hosts[0].netns.listen_tcp((Ipv4Addr::UNSPECIFIED, PORT + 1))?;
+    let reaches = |port| connect(netns(&fleet, "a"), (GATEWAY, port)).is_ok();
+    wait_for("`egress.allow` opens only its ports", TIMEOUT, || reaches(PORT) && !reaches(PORT + 1));
     Ok(())
 }

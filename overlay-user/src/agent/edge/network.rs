@@ -21,6 +21,7 @@ use overlay_host::{
         foreign_routes::{ForeignRoute, foreign_routes, routed_prefixes},
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink, peer_netns},
+        lookup::source_for,
         shaping::ifb_name,
         socket::RtnlError,
         veth::{self, Created, VethError, VethSpec},
@@ -118,6 +119,7 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>>;
     fn routed_prefixes(&self) -> io::Result<Vec<IpNet>>;
+    fn source_for(&self, destination: IpAddr) -> Option<IpAddr>;
     fn start_rerouting(&self, subnets: &[IpNet]) -> io::Result<Rerouting>;
 }
 
@@ -312,6 +314,10 @@ impl HostNetwork for Host {
 
     fn routed_prefixes(&self) -> io::Result<Vec<IpNet>> {
         routed_prefixes()
+    }
+
+    fn source_for(&self, destination: IpAddr) -> Option<IpAddr> {
+        source_for(destination)
     }
 
     fn start_rerouting(&self, subnets: &[IpNet]) -> io::Result<Rerouting> {

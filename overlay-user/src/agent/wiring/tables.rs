@@ -48,14 +48,19 @@ impl Part for Tables {
 }
 
 impl Agent {
-    /// Finds the networks whose gateway stands for the host, and returns whether they changed.
+    /// Finds the gateways that stand for the host, and returns whether they changed.
     async fn update_host_gateways(&mut self) -> bool {
         let Some(store) = self.engine.store() else { return false };
         let names = store.with_host_gateway().await;
         let Some(cluster) = self.state.cluster() else { return false };
         let networks = names.iter().filter_map(|name| cluster.networks.get(name));
-        let vnis = networks.filter(|network| self.firewall.opens_host(network)).map(|network| network.vni);
-        let vnis = vnis.collect();
-        self.state.set_host_gateways(vnis)
+        let gateways = networks
+            .filter(|network| self.firewall.opens_host(network))
+            .flat_map(|network| network.gateways.iter().map(|gateway| (network.vni, *gateway)));
+        // A UDP server that is bound to all addresses replies from this source, whichever address was asked.
+        let sources =
+            gateways.filter_map(|(vni, gateway)| Some(((vni, gateway), self.host.source_for(gateway)?)));
+        let sources = sources.collect();
+        self.state.set_host_gateways(sources)
     }
 }

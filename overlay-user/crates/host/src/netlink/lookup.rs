@@ -9,7 +9,7 @@ use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
     neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState},
-    route::{RouteAttribute, RouteFlags, RouteMessage, RouteType},
+    route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteType},
     rule::{RuleAttribute, RuleMessage},
 };
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -91,6 +91,25 @@ impl Lookup {
         }
         Ok(selected)
     }
+}
+
+/// The source address of this host's packets to a destination; `None` without a route, or if it is link-local.
+pub fn source_for(destination: IpAddr) -> Option<IpAddr> {
+    let mut message = RouteMessage::default();
+    message.header.address_family = family(destination);
+    message.header.destination_prefix_length = if destination.is_ipv4() { 32 } else { 128 };
+    message.attributes.push(RouteAttribute::Destination(destination.into()));
+    let replies = generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetRoute(message), 0).ok()?;
+    let Some(RouteNetlinkMessage::NewRoute(route)) = replies.first() else { return None };
+    route.attributes.iter().find_map(|attribute| {
+        if let RouteAttribute::PrefSource(RouteAddress::Inet(ip)) = attribute {
+            Some((*ip).into())
+        } else if let RouteAttribute::PrefSource(RouteAddress::Inet6(ip)) = attribute {
+            (!ip.is_unicast_link_local()).then_some((*ip).into())
+        } else {
+            None
+        }
+    })
 }
 
 /// What the kernel knows of a next hop's MAC address.

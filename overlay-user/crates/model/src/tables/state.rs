@@ -7,7 +7,7 @@ use std::{
 
 use arcstr::ArcStr;
 use ipnet::IpNet;
-use overlay_common::{Vni, probe::NodeId};
+use overlay_common::probe::NodeId;
 
 use crate::{
     cluster::{Cluster, Endpoint, EndpointId, Network, Node, NodePort, SourceError},
@@ -99,8 +99,7 @@ pub struct State {
     with_routed_services: BTreeSet<String>,
     /// The networks that external clients enter.
     published: BTreeSet<String>,
-    /// The networks whose gateway stands for the host.
-    host_gateways: BTreeSet<Vni>,
+    host_gateways: host_gateway::HostGateways,
     direct: direct::DirectNetworks,
     named_ports: policy::NamedPorts,
     revision: Revision,
@@ -156,7 +155,7 @@ impl State {
             with_services: BTreeSet::new(),
             with_routed_services: BTreeSet::new(),
             published: BTreeSet::new(),
-            host_gateways: BTreeSet::new(),
+            host_gateways: BTreeMap::new(),
             direct: direct::DirectNetworks::default(),
             named_ports: policy::NamedPorts::default(),
             revision: Revision::default(),

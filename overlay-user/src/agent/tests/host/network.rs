@@ -286,6 +286,10 @@ impl HostNetwork for FakeHost {
         Ok(Vec::new())
     }
 
+    fn source_for(&self, destination: IpAddr) -> Option<IpAddr> {
+        destination.is_ipv4().then_some([10, 88, 0, 1].into())
+    }
+
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>> {
         drop(self.call()?);
         Ok(Vec::new())

@@ -53,7 +53,7 @@ impl State {
         self.add_ingress_routes(&mut tables, cluster);
         self.add_xdp_ports(&mut tables, underlay);
         self.add_container_ports(&mut tables, cluster, underlay);
-        self.add_host_gateways(&mut tables, cluster, underlay);
+        self.add_host_gateways(&mut tables, cluster);
         self.add_listeners(&mut tables, cluster, underlay, |_| true);
         self.add_policies(&mut tables, cluster, &Part::EVERYTHING);
         Some(tables)

@@ -225,7 +225,7 @@ pub(super) fn node_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
 }
 
 /// The addresses at which this host's published ports are open.
-pub(super) fn host_addresses(underlay: &Underlay) -> impl Iterator<Item = IpAddr> {
+fn host_addresses(underlay: &Underlay) -> impl Iterator<Item = IpAddr> {
     underlay.local_ips.iter().copied().filter(|ip| match ip {
         IpAddr::V4(ip) => !ip.is_loopback(),
         IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
