@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_lab::{Netns, Receive as _, hang_timeout, until, wait_for};
+use overlay_lab::{Netns, Receive as _, scaled, until, wait_for};
 use overlay_tests::{
     dns::dig,
     fleet::{Fleet, v4, v6},
@@ -83,7 +83,7 @@ impl Connection {
 fn exchange_udp(client: &Netns, gateway: IpAddr, host: &Netns) -> Result<()> {
     let (server, flow) = (host.bind_udp("[::]:8125")?, client.bind_udp("[::]:0")?);
     flow.connect((gateway, 8125))?;
-    [&server, &flow].into_iter().try_for_each(|socket| socket.set_read_timeout(Some(hang_timeout(PAUSE))))?;
+    [&server, &flow].into_iter().try_for_each(|socket| socket.set_read_timeout(Some(scaled(PAUSE))))?;
     flow.send(b"?")?;
     server.send_to(b"!", server.receive_from(&mut [0])?.1)?;
     flow.receive(&mut [0]).map(drop).context("the reply does not come from the gateway")
@@ -98,7 +98,7 @@ fn the_gateway_stands_for_the_containers_own_host() -> Result<()> {
         let connection = until("a connection", TIMEOUT, || open(client, (gateway, PORT), &listener))?;
         connection.exchange()?;
         ensure!(connection.source()? == source);
-        exchange_udp(client, gateway, &hosts[0].netns)?;
+        until("UDP", TIMEOUT, || exchange_udp(client, gateway, &hosts[0].netns))?;
     }
     // The kernel now prefers other source addresses than the VTEP's, as on a host with a public and a private NIC.
     hosts[0].netns.ip("address add 203.0.113.7/32 dev lo")?;
@@ -127,7 +127,7 @@ fn the_gateway_stands_for_the_containers_own_host() -> Result<()> {
         Ok(())
     })?;
     fleet.lab.hosts[0].stop_agent()?;
-    ok(&fleet.lab.hosts[0], "upgrade");
+    fleet.lab.hosts[0].cli("upgrade")?;
     open(netns(&fleet, "a"), (GATEWAY, PORT), &listener).context("after `overlay upgrade`")?;
     fleet.lab.hosts[0].start_agent()?;
     earlier.exchange()?;

@@ -1,12 +1,12 @@
 //! The agent's interface for container runtimes and probes.
 
-use std::{future::Future, path::PathBuf};
+use std::future::Future;
 
 use overlay_host::netns::NamespaceFds;
 
 use super::{
     error::{ApiError, ApiResult},
-    types::{AttachmentInfo, EndpointAdd, LabelledEndpoint},
+    types::{AttachmentInfo, EndpointAdd, EndpointResolver, LabelledEndpoint},
 };
 
 /// The part of `Control` that serves container runtimes.
@@ -22,7 +22,11 @@ pub trait RuntimeControl {
     /// Removes an attachment and releases its addresses. An unknown ID is not an error.
     fn attachment_delete(&self, id: String) -> impl Future<Output = ApiResult<()>> + Send;
     /// Answers the queries for Docker's resolver in the network namespace of a local endpoint. The default refuses.
-    fn serve_resolver(&self, _id: String, _netns: PathBuf) -> impl Future<Output = ApiResult<()>> + Send {
+    fn serve_resolver(
+        &self,
+        _id: String,
+        _request: EndpointResolver,
+    ) -> impl Future<Output = ApiResult<()>> + Send {
         async { Err(ApiError::conflict("this agent has no DNS server")) }
     }
     /// Whether the agent's event loop is running.

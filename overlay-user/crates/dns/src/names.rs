@@ -190,10 +190,16 @@ impl Names {
         for (order, (network, index)) in networks.enumerate() {
             for host in with_key(&network.hosts, &index.by_name, |host| &host.names, |own| (**own).cmp(name))
             {
-                if is_own_name && host.project.is_some() && host.project != client.project {
+                let only_adds = client.only_adding.contains(&network.name);
+                let is_unrelated = |domain: &str| client.domains.iter().all(|(own, _)| own != domain);
+                if is_own_name && host.project.is_some() && host.project != client.project
+                    || only_adds && host.domain.as_deref().is_some_and(is_unrelated)
+                {
                     continue;
                 }
-                let rank = (host.project.is_none() || host.project != client.project, order, host.kind);
+                let is_added = only_adds && !host.is_local;
+                let rank =
+                    (is_added, host.project.is_none() || host.project != client.project, order, host.kind);
                 if best.is_none_or(|best| rank < best) {
                     best = Some(rank);
                     ips.clear();

@@ -32,6 +32,8 @@ fn zone() -> Zone {
         ips: [[10, 1, 0, last].into()].into(),
         kind,
         project: project.map(Into::into),
+        domain: project.map(|project| format!("{project}_default").into()),
+        is_local: false,
     };
     let mut hosts = vec![
         host("db", 2, Kind::Endpoint, Some("shop")),
@@ -92,6 +94,21 @@ fn the_own_project_wins_and_then_a_service() {
     assert_eq!(addresses(ask(server, 1, "db.blue.internal.")), "10.1.0.2");
     assert_eq!(addresses(ask(server, 2, "db.")), "10.1.0.2 10.1.0.3");
     assert_eq!(addresses(ask(server, 2, "web.")), "10.1.0.5");
+}
+
+#[test]
+fn a_network_that_has_not_asked_for_dns_keeps_dockers_answers() {
+    let (server, mut zone) = (&mut server(), zone());
+    let client = zone.clients.get_mut(&2).expect("a client");
+    (client.only_adding, client.domains) =
+        (vec!["blue".into()], vec![("blog_default".into(), "blue".into())]);
+    server.set_zone(zone.clone(), Instant::now());
+    assert_eq!(addresses(ask(server, 2, "db.")), "10.1.0.3", "shop only shares the subnet");
+    let local =
+        Host { ips: [[10, 1, 0, 7].into()].into(), is_local: true, ..zone.networks[0].hosts[1].clone() };
+    zone.networks[0].hosts.push(local);
+    server.set_zone(zone, Instant::now());
+    assert_eq!(addresses(ask(server, 2, "db.")), "10.1.0.7");
 }
 
 #[test]

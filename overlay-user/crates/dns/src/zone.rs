@@ -46,6 +46,9 @@ pub struct Zone {
 pub struct Sandbox {
     /// The IDs of the endpoints for which the driver has requested the server.
     pub endpoints: BTreeSet<String>,
+    /// Those in whose networks the server only adds names; see `Client::only_adding`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub only_adding: BTreeSet<String>,
     /// The port and the address of the endpoint whose network Docker would search first.
     pub(crate) client: Option<(u32, IpAddr)>,
 }
@@ -75,6 +78,12 @@ pub(crate) struct Host {
     pub(crate) names: Box<[Box<str>]>,
     pub(crate) ips: Box<[IpAddr]>,
     pub(crate) kind: Kind,
+    /// Whether it is an endpoint of this node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_local: bool,
+    /// Its runtime's name for the network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) domain: Option<Box<str>>,
     /// Its Compose project.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) project: Option<Box<str>>,
@@ -98,6 +107,10 @@ pub(crate) enum Kind {
 pub(crate) struct Client {
     /// Indexes into `Zone::networks`, in order of preference.
     pub(crate) networks: Vec<usize>,
+    /// The names of its networks that have not asked for DNS. There, this node's containers hide the others, as with Docker's
+    /// resolver. Unrelated Docker networks may share the subnet by chance, so only those with the client's name for it count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) only_adding: Vec<String>,
     pub(crate) project: Option<Box<str>>,
     /// Its runtime's names for networks, each with the name in the cluster.
     pub(crate) domains: Vec<(String, String)>,

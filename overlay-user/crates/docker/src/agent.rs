@@ -76,7 +76,11 @@ pub(super) trait AgentApi: Send + Sync + 'static {
     /// Sets the host ports published for an endpoint, once its egress is ready.
     fn publish(&self, id: &str, ports: &PortsPublish) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// Has the DNS server answer at 127.0.0.11 in an endpoint's network namespace.
-    fn serve_resolver(&self, id: &str, netns: &str) -> impl Future<Output = Result<(), AgentError>> + Send;
+    fn serve_resolver(
+        &self,
+        id: &str,
+        request: &EndpointResolver,
+    ) -> impl Future<Output = Result<(), AgentError>> + Send;
     /// Whether an endpoint has host ports.
     fn has_ports(&self, id: &str) -> impl Future<Output = Result<bool, AgentError>> + Send;
     /// Sets the name of an endpoint's container.
@@ -299,9 +303,8 @@ impl<C: Supervision> AgentApi for AgentClient<C> {
             .map(|_: EndpointInfo| ())
     }
 
-    async fn serve_resolver(&self, id: &str, netns: &str) -> Result<(), AgentError> {
+    async fn serve_resolver(&self, id: &str, request: &EndpointResolver) -> Result<(), AgentError> {
         let path = &format!("{}/resolver", endpoint_path(id));
-        let request = &EndpointResolver::new(netns.to_owned());
         self.call(|client| async move { client.post(path, request, &[], BLOCKING_TIMEOUT).await })
             .await
             .map(|_: EndpointResolver| ())

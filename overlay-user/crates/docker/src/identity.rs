@@ -62,8 +62,7 @@ impl<'p> Place<'p> {
             has_egress: own.create.egress,
             has_foreign_egress: unenforced::has_foreign_egress(container, stored, &view.networks),
             is_isolating: own.honoured.contains_key(ICC),
-            has_our_resolver: own.create.dns
-                && stored.deferred.contains_key(&stored.endpoints.get(id)?.network),
+            has_our_resolver: stored.has_our_resolver(id),
             aliases: &container.attachment(id)?.aliases,
             settings: container.settings.as_ref()?,
             default_servers: &view.daemon.dns,

@@ -31,6 +31,9 @@ pub(super) struct Network {
     /// Whether the cluster is known to isolate its starting containers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_guarded: bool,
+    /// Whether it has DNS although it was given only a subnet. Our server then adds the names of other hosts to Docker's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) adds_names: bool,
 }
 
 impl Network {
@@ -148,6 +151,14 @@ impl Store {
 }
 
 impl Content {
+    /// Whether our DNS server answers at 127.0.0.11 in the container of an endpoint.
+    pub(super) fn has_our_resolver(&self, endpoint: &str) -> bool {
+        let is_deferred =
+            self.endpoints.get(endpoint).is_some_and(|it| self.deferred.contains_key(&it.network));
+        self.network_of(endpoint)
+            .is_some_and(|network| network.create.dns && (is_deferred || network.adds_names))
+    }
+
     pub(super) fn network_of(&self, endpoint: &str) -> Option<&Network> {
         self.networks.get(&self.endpoints.get(endpoint)?.network)
     }

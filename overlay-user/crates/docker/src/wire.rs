@@ -61,6 +61,13 @@ pub(super) struct CreateNetwork {
     pub(super) ipv6_data: Vec<Pool>,
 }
 
+impl CreateNetwork {
+    /// Whether the user has given this driver option, with any value.
+    pub(super) fn has_option(&self, key: &str) -> bool {
+        self.options.get(GENERIC).and_then(|given| given.get(key)).is_some()
+    }
+}
+
 /// The `DiscoverNew` type of a swarm node.
 pub(super) const NODE_DISCOVERY: i64 = 1;
 

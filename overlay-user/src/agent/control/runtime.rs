@@ -10,7 +10,7 @@ use overlay_api::{
     queue::DetachQueue,
     runtime::RuntimeControl,
     server::{ApiError, ApiResult, Control as _},
-    types::{AttachmentInfo, EndpointAdd, LabelledEndpoint},
+    types::{AttachmentInfo, EndpointAdd, EndpointResolver, LabelledEndpoint},
 };
 use overlay_common::hash::fnv1a;
 use overlay_host::netns::NamespaceFds;
@@ -84,8 +84,8 @@ impl Handle {
 }
 
 impl RuntimeControl for Handle {
-    async fn serve_resolver(&self, id: String, netns: PathBuf) -> ApiResult<()> {
-        let id = self.find_endpoint(&id).await?;
+    async fn serve_resolver(&self, id: String, request: EndpointResolver) -> ApiResult<()> {
+        let (id, netns) = (self.find_endpoint(&id).await?, PathBuf::from(request.netns));
         if !netns.is_absolute() {
             return Err(ApiError::invalid(
                 "the namespace has no absolute path; give one such as /run/docker/netns/ID",
@@ -97,7 +97,7 @@ impl RuntimeControl for Handle {
             if !agent.state.network(id.network()).is_ok_and(|network| network.dns) {
                 return Ok(());
             }
-            let opened = agent.dns.sandboxes.add(&id, netns);
+            let opened = agent.dns.sandboxes.add(&id, netns, request.only_adds);
             agent.update(Update::Bindings).await;
             drop(agent);
             let result = timeout(RESOLVER_TIMEOUT, opened)

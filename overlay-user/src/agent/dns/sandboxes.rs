@@ -68,13 +68,17 @@ impl Sandboxes {
         &mut self,
         id: &EndpointId,
         path: PathBuf,
+        only_adds: bool,
     ) -> impl Future<Output = Result<(), String>> + use<> {
         self.table.send_modify(|table| {
             // A container that restarts has the same endpoint ID in a new sandbox.
             for (sandbox, _) in table.values_mut() {
                 sandbox.endpoints.remove(&id.to_string());
             }
-            table.entry(path.clone()).or_default().0.endpoints.insert(id.to_string());
+            let sandbox = &mut table.entry(path.clone()).or_default().0;
+            sandbox.endpoints.insert(id.to_string());
+            sandbox.only_adding.retain(|other| *other != id.to_string() && sandbox.endpoints.contains(other));
+            sandbox.only_adding.extend(only_adds.then(|| id.to_string()));
         });
         self.is_changed = true;
         let mut changes = self.table.subscribe();

@@ -1,6 +1,8 @@
 //! The stages of a real client: it resolves a name, connects, and sends full-size packets.
 
-use anyhow::Result;
+use std::net::IpAddr;
+
+use anyhow::{Result, anyhow};
 use overlay_api::types::{NodeState, Problem};
 use overlay_host::traffic::Probe;
 use serde::Serialize;
@@ -191,7 +193,15 @@ impl Client<'_> {
             }
         }
         let Some(node) = dead.first().or(silent.first()).copied() else {
-            return self.follow_all(to).await;
+            let clients = container::local(&self.directory.endpoints, self.from)?;
+            let is_of_compose =
+                clients.iter().flat_map(|client| &client.service).any(|name| name.contains('/'));
+            let may_be_link =
+                is_of_compose && self.agents.kubernetes.is_none() && to.parse::<IpAddr>().is_err();
+            // Compose tells Docker of a link only if its target runs on the same host.
+            let hint = "if `links` defines that alias, add it to the `aliases` of the linked service";
+            let found = self.follow_all(to).await;
+            return found.map_err(|error| if may_be_link { anyhow!("{error:#}; {hint}") } else { error });
         };
         let mut cause = if dead.is_empty() {
             let message = format!("{to} is unknown, and may be on node {node}, whose agent does not reply");

@@ -1,7 +1,10 @@
 //! A Compose file whose network names only the two drivers.
 
+use std::fs;
+
 use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{docker::CONVERGE_TIMEOUT, map_parallel, until};
+use overlay_manual::{blocks, page, section};
 use overlay_tests::dns::{LARGE, OUTSIDE};
 
 use super::{ComposeLab, example, run_cases, two_line_example};
@@ -24,6 +27,8 @@ fn two_lines_make_a_project_span_hosts() -> Result<()> {
             ("egress_policy", egress_policy),
             ("dual_stack", dual_stack),
             ("missing_dns", missing_dns),
+            ("subnet", subnet),
+            ("placement", placement),
             ("outages", outages),
         ],
     )
@@ -112,11 +117,47 @@ fn dual_stack(site: &ComposeLab) -> Result<()> {
     site.prints(1, "docker exec shop-db-1 busybox ping -6 -c1 -W1 web", "from fd")
 }
 
-/// A network with a subnet leaves 127.0.0.11 to Docker.
+/// A network with a subnet and options leaves 127.0.0.11 to Docker.
 fn missing_dns(site: &ComposeLab) -> Result<()> {
     site.write_compose(&example().replace("    dns: 10.60.0.1\n", ""))?;
     site.sh(1, "docker compose up -d db").and_then(|_| site.sh(0, "docker compose up -d web"))?;
     site.prints(0, "! overlay explain web db:6379", "`dns: 10.60.0.1`")
+}
+
+/// The file has a subnet. Every lookup that Docker's resolver could answer keeps its result.
+fn subnet(site: &ComposeLab) -> Result<()> {
+    let keys = "ipam: { driver: overlay-ebpf, config: [{ subnet: 172.22.1.0/24 }] }";
+    let db = up(site, &two_line_example().replace("ipam: { driver: overlay-ebpf }", keys))?;
+    ensure!(db.starts_with("172.22.1."), "{db}");
+    until("the port is open", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
+    gives(site, &format!("{LOOKUP} {}", OUTSIDE.0), OUTSIDE.1)?;
+    wait_reported(site.engine(0)?, "problems", &[])?;
+    gives(site, &format!("{RUN} nginx getent hosts db"), &db)?;
+
+    site.sh(0, "docker compose up -d")?;
+    let local = address(site, 0, "shop-db-1")?;
+    site.prints(0, &format!("echo only $({DIG} db)."), &format!("only {local}."))?;
+    site.sh(0, "docker compose down; docker compose -p staging up -d --no-deps web")?;
+    ensure!(site.sh(0, "docker exec staging-web-1 getent hosts db").is_err(), "staging resolves production");
+    Ok(())
+}
+
+/// The manual's override also leaves out services that have replicas, or that share a network namespace.
+fn placement(site: &ComposeLab) -> Result<()> {
+    let others = "services:\n  worker: { image: nginx, network_mode: 'service:db' }\n  pool: { image: nginx, deploy: { replicas: 2 } }\n";
+    let file =
+        two_line_example().replace("services:\n", others).replace("depends_on: [db]", "links: ['db:mysql']");
+    let [elsewhere] = blocks(&section(&page("docs/docker.md"), "## Place services"));
+    site.write_compose(&file)?;
+    fs::write(
+        site.engine(0)?.path("/run/work/placed.yaml"),
+        format!("{}\n  pool: *elsewhere\n", elsewhere.trim_end()),
+    )?;
+    site.sh(1, "docker compose up -d db worker pool")?;
+    site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d")?;
+    gives(site, "echo only $(docker ps --format '{{.Names}}').", "only shop-web-1.")?;
+    site.prints(0, &format!("{DIG} pool | wc -l"), "2")?;
+    gives(site, "! overlay explain shop/web mysql 6379 2>&1", "add it to the `aliases`")
 }
 
 fn outages(site: &ComposeLab) -> Result<()> {

@@ -114,7 +114,7 @@ async fn endpoint_resolver<C: Control>(
     Segment(id): Segment,
     Body(request): Body<EndpointResolver>,
 ) -> Response {
-    reply(control.serve_resolver(id, request.netns.clone().into()).await.map(|()| request))
+    reply(control.serve_resolver(id, request.clone()).await.map(|()| request))
 }
 
 /// Set the host ports that forward to a local endpoint.

@@ -76,11 +76,14 @@ pub struct BuiltinNetwork {
 pub struct EndpointResolver {
     /// The path of the container's network namespace, which Docker may create later.
     pub netns: String,
+    /// Whether the server only adds the names that Docker lacks: those of other hosts in a Docker network of the same name.
+    #[serde(default)]
+    pub only_adds: bool,
 }
 
 impl EndpointResolver {
     /// The request for the namespace at this path.
-    pub const fn new(netns: String) -> Self {
-        Self { netns }
+    pub const fn new(netns: String, only_adds: bool) -> Self {
+        Self { netns, only_adds }
     }
 }

@@ -40,12 +40,13 @@ impl Zone {
                 let Some(port) = state.bound(&endpoint.id()).filter(|_| has_dns) else { continue };
                 let index = |name: &'s str| {
                     *indexes.entry(name).or_insert_with(|| {
-                        zone.networks.push(network(cluster, name));
+                        zone.networks.push(network(cluster, name, state.node_name()));
                         zone.networks.len() - 1
                     })
                 };
                 let client = Client {
                     networks: visible(cluster, endpoint, &endpoints).into_iter().map(index).collect(),
+                    only_adding: Vec::new(),
                     project: endpoint.compose().map(|compose| compose.project.as_str().into()),
                     domains: endpoints.iter().filter_map(|endpoint| domain(endpoint)).collect(),
                     own_resolvers: endpoint.identity.iter().flat_map(|own| own.resolvers.clone()).collect(),
@@ -79,6 +80,13 @@ impl Zone {
         };
         for sandbox in sandboxes.values_mut() {
             sandbox.client = sandbox.endpoints.iter().filter_map(ranked).min().map(|(_, client)| client);
+        }
+        for sandbox in sandboxes.values() {
+            let Some(client) = sandbox.client.and_then(|(port, _)| self.clients.get_mut(&port)) else {
+                continue;
+            };
+            let ids = sandbox.only_adding.iter().filter_map(|id| id.parse::<EndpointId>().ok());
+            client.only_adding = ids.map(|id| id.network().to_ascii_lowercase()).collect();
         }
         self.sandboxes = sandboxes;
     }
@@ -125,9 +133,11 @@ fn domain(endpoint: &Endpoint) -> Option<(String, String)> {
     Some((domain.to_ascii_lowercase(), endpoint.network.to_ascii_lowercase()))
 }
 
-fn network(cluster: &Cluster, name: &str) -> Network {
+fn network(cluster: &Cluster, name: &str, own_node: &str) -> Network {
     let endpoints = cluster.endpoints_of(name).map(|(_, endpoint)| Host {
         project: endpoint.compose().map(|compose| compose.project.as_str().into()),
+        is_local: endpoint.node == own_node,
+        domain: domain(endpoint).map(|(domain, _)| domain.into()),
         ..host(Kind::Endpoint, endpoint.name.iter().chain(endpoint.aliases()), &endpoint.ips)
     });
     let services =
@@ -154,7 +164,7 @@ fn host(kind: Kind, given: impl IntoIterator<Item = impl AsRef<str>>, ips: &[IpA
             names.push(name);
         }
     }
-    Host { names: names.into(), ips: ips.into(), kind, project: None }
+    Host { names: names.into(), ips: ips.into(), kind, ..Host::default() }
 }
 
 /// The resolvers that a container may use. The host has its own, which may even be this server.

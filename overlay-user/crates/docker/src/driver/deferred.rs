@@ -15,7 +15,7 @@ use super::{Driver, DriverError, DriverResult, engine_state::LIST_TIMEOUT, netwo
 use crate::{
     agent::AgentApi,
     options::Options,
-    wire::{CreateNetwork, GENERIC, Pool},
+    wire::{CreateNetwork, Pool},
 };
 
 /// Docker exempts this pool from its check for overlaps.
@@ -125,9 +125,8 @@ impl<A: AgentApi> Driver<A> {
 
 /// Turns on what a bridge has, unless the request decides about it.
 fn with_defaults(mut options: Options, request: &CreateNetwork) -> Options {
-    let is_given = |key| request.options.get(GENERIC).and_then(|given| given.get(key)).is_some();
-    options.dns |= !is_given("dns");
-    options.publish |= !(options.internal || is_given("publish") || is_given("egress"));
+    options.dns |= !request.has_option("dns");
+    options.publish |= !(options.internal || request.has_option("publish") || request.has_option("egress"));
     options.egress |= options.publish;
     options
 }

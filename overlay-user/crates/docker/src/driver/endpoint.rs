@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use overlay_api::types::{EndpointAdd, EndpointInfo};
+use overlay_api::types::{EndpointAdd, EndpointInfo, EndpointResolver};
 use overlay_common::hash::fnv1a;
 use overlay_model::names::Named as _;
 use overlay_util::words::quoted;
@@ -128,15 +128,21 @@ impl<A: AgentApi> Driver<A> {
         self.agent.add_endpoint(&EndpointAdd { allocated, ..add.clone() }).await.map_err(driver_error)
     }
 
-    /// Like `join`. In a deferred network, our DNS server also takes the place of Docker's resolver.
+    /// Like `join`. In some networks, our DNS server also takes the place of Docker's resolver.
     pub(crate) async fn join_sandbox(&self, request: Join) -> DriverResult<Joined> {
         let joined = self.join(&request.endpoint)?;
         let served = self.read(|content| {
-            let endpoint = content.endpoints.get(&request.endpoint.endpoint_id)?;
-            content.deferred.contains_key(&endpoint.network).then(|| endpoint.id.clone())
+            let id = &request.endpoint.endpoint_id;
+            let found = (content.endpoints.get(id)?.id.clone(), content.network_of(id)?.adds_names);
+            content.has_our_resolver(id).then_some(found)
         });
-        if let Some(id) = served {
-            self.agent.serve_resolver(&id, &request.sandbox_key).await.map_err(driver_error)?;
+        let Some((id, only_adds)) = served else { return Ok(joined) };
+        match self.agent.serve_resolver(&id, &EndpointResolver::new(request.sandbox_key, only_adds)).await {
+            // Such a container has Docker's names, and `status` reports the server.
+            Err(error) if only_adds => {
+                tracing::warn!(endpoint = id, %error, "the names of other hosts do not resolve");
+            }
+            result => result.map_err(driver_error)?,
         }
         Ok(joined)
     }

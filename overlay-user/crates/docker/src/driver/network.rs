@@ -68,9 +68,9 @@ impl<A: AgentApi> Driver<A> {
         if self.scope == Scope::Cluster && self.defer(&request)? {
             return Ok(());
         }
-        let name = &match (self.scope, &options.network) {
-            (Scope::Swarm, _) => request.network_id.clone(),
-            (Scope::Cluster, Some(name)) => name.clone(),
+        let (name, is_named) = &match (self.scope, &options.network) {
+            (Scope::Swarm, _) => (request.network_id.clone(), true),
+            (Scope::Cluster, Some(name)) => (name.clone(), true),
             (Scope::Cluster, None) => self.name_for(&request).await?,
         };
         let is_foreign = |pool: &Pool| pool.address_space != ADDRESS_SPACE;
@@ -89,7 +89,31 @@ impl<A: AgentApi> Driver<A> {
         }
         let mut create = network_of(name, &options, &request.ipv4_data, &request.ipv6_data)?;
         create.endpoint_routes &= self.scope == Scope::Swarm;
+        if !is_named
+            && !request.has_option("dns")
+            && self.establish_with_dns(&request, create.clone()).await?
+        {
+            return Ok(());
+        }
         self.establish(&request, create).await
+    }
+
+    /// Returns false if the cluster refuses DNS, because it has that network without DNS, or has nodes before 0.3.0.
+    async fn establish_with_dns(
+        &self,
+        request: &CreateNetwork,
+        mut create: NewNetwork,
+    ) -> DriverResult<bool> {
+        create.dns = true;
+        match self.establish(request, create).await {
+            Err(DriverError::Refused(_)) => Ok(false),
+            result => result.and_then(|()| {
+                self.update(|content| {
+                    content.networks.entry(request.network_id.clone()).and_modify(|it| it.adds_names = true);
+                })
+                .map(|()| true)
+            }),
+        }
     }
 
     /// Creates or joins the cluster network of a request, and stores it. The agent chooses a subnet if none is given.
@@ -131,23 +155,19 @@ impl<A: AgentApi> Driver<A> {
     }
 
     /// The cluster network of a request without the option `network`: the one that the IPAM options name, or else the one with its
-    /// subnet. Docker does not tell a driver its own name for a network.
-    async fn name_for(&self, request: &CreateNetwork) -> DriverResult<String> {
+    /// subnet. Also returns whether an option has named it. Docker does not tell a driver its own name for a network.
+    async fn name_for(&self, request: &CreateNetwork) -> DriverResult<(String, bool)> {
         let pool = request
             .ipv4_data
             .iter()
             .chain(&request.ipv6_data)
             .find_map(|pool| pool.pool.parse::<IpNet>().ok());
         let pool = pool.ok_or_else(no_subnet)?;
-        let name = match self.take_pool_name(pool) {
-            Some(name) => name,
-            None => self.network_with(pool).await?,
-        };
-        Ok(if name.is_empty() {
-            format!("net-{}", pool.to_string().replace(['.', ':', '/'], "-"))
-        } else {
-            name
-        })
+        if let Some(name) = self.take_pool_name(pool) {
+            return Ok((name, true));
+        }
+        let name = Some(self.network_with(pool).await?).filter(|name| !name.is_empty());
+        Ok((name.unwrap_or_else(|| format!("net-{}", pool.to_string().replace(['.', ':', '/'], "-"))), false))
     }
 
     /// Removes a network that no local container uses any more.

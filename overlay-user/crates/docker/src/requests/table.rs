@@ -129,14 +129,14 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "domainname", Honoured, BY_DOCKER;
     "extra_hosts", Honoured, BY_DOCKER;
     "extra_hosts: the gateway", Honoured, "in a new network with `publish`, it stands for the host; in another network, `status` notes the refused packets";
-    "links", Honoured, "Compose starts the linked service on the same host";
+    "links", Honoured, "Compose drops the alias of a service that runs on another host; `explain` says to add it to that service's `aliases`";
     "external_links", Honoured, "Docker applies it to local containers";
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";
-    "scale", Reported(NOTE, &[]), "in a network with a subnet, a local replica hides the others, and `NAME.NETWORK.internal` reaches all";
-    "dns", Honoured, "in a network with a subnet, list the gateway first";
+    "scale", Reported(NOTE, &[]), "in a network with a subnet, a local replica hides the others; with the option `dns`, `NAME.NETWORK.internal` reaches all";
+    "dns", Honoured, "in a network with a subnet and the option `dns`, list the gateway first";
     "dns: another gateway", Reported(NOTE, &[]), OWN_GATEWAY;
     "dns_search", Honoured, BY_DOCKER;
-    "dns_opt: ndots", Reported(NOTE, &[]), "in a network with a subnet, add `dns_search: internal`";
+    "dns_opt: ndots", Reported(NOTE, &[]), "in a network with a subnet and the option `dns`, add `dns_search: internal`";
     "mac_address", Honoured, "the endpoint has it";
     "network_mode: service", Honoured, "both containers have the names and rules of the first; an `overlay.` label on the second is reported";
     "network_mode: host", Reported(NOTE, &[]), "`overlay network update NAME --host` lets it reach all containers";

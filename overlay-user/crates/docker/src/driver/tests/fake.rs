@@ -198,7 +198,11 @@ impl AgentApi for Arc<Fake> {
         Ok(())
     }
 
-    async fn serve_resolver(&self, _: &str, _: &str) -> Result<(), AgentError> {
+    async fn serve_resolver(
+        &self,
+        _: &str,
+        _: &overlay_api::types::EndpointResolver,
+    ) -> Result<(), AgentError> {
         self.available().map(drop)
     }
 
