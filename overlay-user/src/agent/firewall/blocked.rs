@@ -54,7 +54,8 @@ impl ForwardMonitor {
         };
         let message = format!("this host's firewall drops {}", list(self.blocked.iter().map(describe)));
         let is_v4 = first.addr().is_ipv4();
-        let commands: Vec<_> = firewalls(is_v4).iter().map(|firewall| remedy(firewall, is_v4)).collect();
+        let commands: Vec<_> =
+            firewalls(is_v4).iter().flat_map(|firewall| self.remedy(firewall, is_v4)).collect();
         let problem = Problem::new(ProblemCode::EgressBlocked, message);
         if commands.is_empty() {
             return Some(
@@ -78,32 +79,81 @@ pub(super) fn is_intended(traffic: Traffic, rules: &Rules, kernel: &dyn Netfilte
             && filters_selectively(subnet, &iface.device, uplink().as_deref()).unwrap_or(false)
 }
 
-/// The commands that make a firewall forward our traffic. Our own table still admits only published ports.
-fn remedy(firewall: &OtherFirewall, is_v4: bool) -> String {
-    let iptables = if is_v4 { "iptables" } else { "ip6tables" };
-    let accept = |command: &str| {
-        format!(
-            "{command} -i ov-+ -j ACCEPT; {command} -o ov-+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT"
-        )
-    };
-    match firewall {
-        OtherFirewall::Ufw => "ufw route allow in on ov-+; ufw route allow out on ov-+".to_owned(),
-        // firewalld accepts translated connections by itself.
-        OtherFirewall::Firewalld => {
-            "firewall-cmd --permanent --zone=trusted --add-interface='ov-+'; firewall-cmd --reload".to_owned()
+impl ForwardMonitor {
+    /// The commands that make a firewall forward our traffic. They open no port of the host, and admit no client that an
+    /// administrator keeps from the containers' own addresses, except with ufw, which cannot match a translation.
+    fn remedy(&self, firewall: &OtherFirewall, is_v4: bool) -> Vec<String> {
+        let iptables = if is_v4 { "iptables" } else { "ip6tables" };
+        let accept = |command: &str| {
+            vec![
+                format!("{command} -i ov-+ -j ACCEPT"),
+                format!("{command} -o ov-+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT"),
+            ]
+        };
+        match firewall {
+            OtherFirewall::Ufw => {
+                let side =
+                    |traffic: &Traffic| if matches!(traffic, Traffic::Egress(_)) { "in" } else { "out" };
+                let sides: BTreeSet<_> = self.blocked.iter().map(side).collect();
+                sides.into_iter().map(|side| format!("ufw route allow {side} on ov-+")).collect()
+            }
+            OtherFirewall::Firewalld => self.firewalld_policy(),
+            OtherFirewall::Docker => accept(&format!("{iptables} -I DOCKER-USER")),
+            OtherFirewall::Iptables => accept(&format!("{iptables} -I FORWARD")),
+            OtherFirewall::IptablesLegacy => accept(&format!("{iptables}-legacy -I FORWARD")),
+            OtherFirewall::Nftables(chain) => {
+                [("iif", ""), ("oif", "ct state established,related "), ("oif", "ct status dnat ")]
+                    .map(|(side, state)| {
+                        format!("nft 'insert rule {chain} {side}name \"ov-*\" {state}accept'")
+                    })
+                    .into()
+            }
         }
-        OtherFirewall::Docker => accept(&format!("{iptables} -I DOCKER-USER")),
-        OtherFirewall::Iptables => accept(&format!("{iptables} -I FORWARD")),
-        OtherFirewall::IptablesLegacy => accept(&format!("{iptables}-legacy -I FORWARD")),
-        OtherFirewall::Nftables(chain) => ["iifname", "oifname"]
-            .map(|device| format!("nft 'insert rule {chain} {device} \"ov-*\" accept'"))
-            .join("; "),
+    }
+
+    /// firewalld accepts translated connections by itself. The zone `trusted` would also open all ports of the host.
+    fn firewalld_policy(&self) -> Vec<String> {
+        const COMMAND: &str = "firewall-cmd --permanent";
+        let rules = self.counters.iter().filter_map(|stats| match stats.traffic {
+            Traffic::Egress(subnet) => {
+                let family = if subnet.addr().is_ipv4() { "ipv4" } else { "ipv6" };
+                Some(format!("{COMMAND} --policy=overlay --add-rich-rule='rule family={family} source address={subnet} accept'"))
+            }
+            Traffic::Published(_) => None,
+        });
+        let rules: Vec<_> = rules.collect();
+        if rules.is_empty() {
+            return rules;
+        }
+        let policy = [
+            format!("{COMMAND} --info-policy=overlay || {COMMAND} --new-policy=overlay"),
+            format!("{COMMAND} --policy=overlay --add-ingress-zone=ANY"),
+            format!("{COMMAND} --policy=overlay --add-egress-zone=ANY"),
+        ];
+        policy.into_iter().chain(rules).chain(["firewall-cmd --reload".to_owned()]).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_remedy_opens_the_host_or_admits_routed_clients() {
+        let traffic = Traffic::Egress("10.1.0.0/24".parse().expect("a subnet"));
+        let mut monitor = ForwardMonitor::default();
+        monitor.update(vec![ForwardStats { traffic, attempted: 1, forwarded: 0 }], false);
+        let nftables = OtherFirewall::Nftables("inet filter forward".into());
+        for firewall in [OtherFirewall::Ufw, OtherFirewall::Firewalld, OtherFirewall::Iptables, nftables] {
+            let commands = monitor.remedy(&firewall, true);
+            assert!(!commands.is_empty());
+            for command in commands {
+                let is_inward = ["out on", "-o ov", "oifname"].iter().any(|words| command.contains(words));
+                let is_tracked = command.contains("conntrack") || command.contains(" ct ");
+                assert!(!command.contains("trusted") && is_inward == is_tracked, "{command}");
+            }
+        }
+    }
 
     #[test]
     fn traffic_counts_as_blocked_until_a_connection_passes_or_the_rules_change() {
