@@ -49,11 +49,11 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
-  # Used only with enforce_policies, while a NetworkPolicy exists.
+  # The node's own Pods; with enforce_policies, all Pods and Namespaces while a NetworkPolicy exists.
   - apiGroups: [""]
     resources: [pods, namespaces]
     verbs: [list, watch]
-  # To warn that a policy is invalid or not enforced, or that the podCIDR has changed.
+  # To warn that a policy is invalid or not enforced, or that a pod is outside the pod network.
   - apiGroups: ["", events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -177,8 +177,6 @@ spec:
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: NODE_IP
-              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             # An unprivileged container cannot write to its own /sys and /proc/sys.
             - {name: OVERLAY_PIN_DIR, value: /host/sys/fs/bpf/overlay}
             - {name: OVERLAY_SYSCTL_DIR, value: /host/proc/sys/net}

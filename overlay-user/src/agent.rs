@@ -91,6 +91,8 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
     preflight::disable_core_dumps();
     preflight::raise_file_limit();
     let admins = Admins::resolve(&config.api.admins)?;
+    let mut launcher = engine::select(&config);
+    launcher.choose_vtep(paths, &mut config, underlay::last_vtep(&paths.state_dir)).await?;
     select! {
         result = underlay::wait_for_underlay(&paths.state_dir, &mut config) => result?,
         _ = stop.0.recv() => return Ok(ExitCode::SUCCESS),
@@ -102,7 +104,6 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
     // Subscribe before the first read, so that no change is missed.
     let watch = Watch::start().context("cannot watch the network configuration")?;
     let options = open_options(&config)?;
-    let mut launcher = engine::select(&config);
     launcher.prepare(paths, &config)?;
     let mut agent = Agent::open(paths, &config, launcher.capabilities(), options).await?;
     let mut events = match agent.join(&mut *launcher, paths, &config).await {

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use overlay_model::paths::Paths;
+use overlay_model::{config::Config, paths::Paths};
 use overlay_util::files;
 
 use crate::{agent::preflight, plugin::CNI_NAME};
@@ -85,6 +85,10 @@ pub(crate) fn run(paths: &Paths, step: &Step) -> Result<String> {
     match step {
         Step::CheckNode(neighbours) => {
             preflight::check_host(&paths.pin_dir)?;
+            // A chart before 0.5.0 gives this step no configuration.
+            if neighbours.migrate_from_flannel && !neighbours.is_installed() && paths.config.exists() {
+                overlay_kubernetes::check_migration(paths, &Config::load(&paths.config)?)?;
+            }
             conflist::check(neighbours)
         }
         Step::MountBpffs => preflight::mount_host_bpffs().map(|()| String::new()),

@@ -11,7 +11,7 @@ mod membership;
 pub(crate) mod request;
 mod types;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use async_trait::async_trait;
 use overlay_api::server::{ApiError, ApiResult, Edit, EditOptions};
@@ -19,7 +19,7 @@ use overlay_model::{
     cluster::{Cluster, EndpointId, SourceError},
     config::{self, Config},
     paths::Paths,
-    problem::Problem,
+    problem::{Finding, Problem},
     tables::event::Event,
 };
 use overlay_util::{tasks::Tasks, words::quoted};
@@ -38,7 +38,7 @@ pub(crate) fn select(config: &Config) -> Box<dyn Launcher> {
     match config.cluster.engine {
         config::Engine::File => Box::<file::FileLauncher>::default(),
         config::Engine::Gossip => Box::<gossip::GossipLauncher>::default(),
-        config::Engine::Kubernetes => Box::new(kubernetes::KubernetesLauncher),
+        config::Engine::Kubernetes => Box::<kubernetes::KubernetesLauncher>::default(),
     }
 }
 
@@ -50,6 +50,16 @@ pub(crate) type Started = (Arc<dyn Engine>, Box<dyn Events>);
 pub(crate) trait Launcher {
     /// The capabilities that the engine will have.
     fn capabilities(&self) -> Capabilities;
+
+    /// Sets a detected VTEP address that only the cluster can tell. `last` is that of the previous run.
+    async fn choose_vtep(
+        &mut self,
+        _paths: &Paths,
+        _config: &mut Config,
+        _last: Option<IpAddr>,
+    ) -> anyhow::Result<()> {
+        Ok(())
+    }
 
     /// Runs before anything is installed in the kernel, so a failure here leaves the host unchanged.
     fn prepare(&mut self, _paths: &Paths, _config: &Config) -> anyhow::Result<()> {
@@ -89,6 +99,11 @@ pub(crate) trait Engine: Send + Sync {
     /// Announces whether this node is ready for pods. Called only with [`Capabilities::pod_network`].
     fn announce_status(&self, _status: &NodeStatus) {}
 
+    /// The address that the cluster assigns to this node's VTEP, unless the configuration names one.
+    fn assigned_vtep(&self) -> Option<IpAddr> {
+        None
+    }
+
     // Health.
 
     /// The supervisor of the engine's background tasks. The agent's own join them.
@@ -99,6 +114,16 @@ pub(crate) trait Engine: Send + Sync {
     /// The problems that the engine tracks by itself.
     fn problems(&self) -> Vec<Problem> {
         Vec::new()
+    }
+
+    /// The same, for the problems that have no released code.
+    fn findings(&self) -> Vec<Finding> {
+        Vec::new()
+    }
+
+    /// The nodes that the cluster does not expect to work.
+    fn not_ready_nodes(&self) -> BTreeSet<String> {
+        BTreeSet::new()
     }
 
     /// Tells the authors of policies that some of them do not fit on this node.

@@ -49,12 +49,20 @@ pub struct Options {
     /// Otherwise, Kubernetes uses IPv4 only.
     pub dual_stack: bool,
     pub allow_privileged: bool,
+    /// The number of a node whose kubelet leaves its addresses to a cloud controller.
+    pub external_cloud_node: Option<u8>,
 }
 
 impl Options {
     /// The current Kubernetes, dual-stack. It rejects privileged pods, which shows that the agent needs none.
     pub fn nodes(nodes: u8) -> Result<Self> {
-        Ok(Self { nodes, servers: current()?, dual_stack: true, allow_privileged: false })
+        Ok(Self {
+            nodes,
+            servers: current()?,
+            dual_stack: true,
+            allow_privileged: false,
+            external_cloud_node: None,
+        })
     }
 
     /// The value of a flag that takes one item per address family.
@@ -119,7 +127,14 @@ impl Lab {
 
     /// Starts containerd and the kubelet on each node, with these image archives. One must contain [`POD_IMAGE`].
     pub fn start_kubelets(&self, images: &[PathBuf]) -> Result<()> {
-        let start = |node: &Node| node.start_kubelet(&self.name, &self.options.per_family(node.ips), images);
+        let start = |node: &Node| {
+            let flag = if self.options.external_cloud_node.map(addresses) == Some(node.ips) {
+                "--cloud-provider=external".to_owned()
+            } else {
+                format!("--node-ip={}", self.options.per_family(node.ips))
+            };
+            node.start_kubelet(&self.name, &flag, images)
+        };
         map_parallel(&self.nodes, self.nodes.len(), start).into_iter().collect()
     }
 }

@@ -5,7 +5,10 @@ mod keys;
 mod nat;
 mod sessions;
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
 use overlay_host::netlink::{
     socket::RtnlError,
@@ -32,6 +35,8 @@ pub(super) struct Encryption {
     /// The nodes across NAT, by each of their keys.
     across_nat: BTreeMap<PublicKey, Observed>,
     pub(super) absent: AbsentPeers,
+    /// The nodes whose silence is no fault of the path.
+    pub(super) not_ready_nodes: BTreeSet<String>,
     /// Whether every required device exists and has its program attached.
     devices_ready: bool,
     /// When the keys last changed, or a device stopped being ready.
@@ -48,6 +53,7 @@ impl Encryption {
             sessions: Sessions::default(),
             across_nat: BTreeMap::new(),
             absent: AbsentPeers::default(),
+            not_ready_nodes: BTreeSet::new(),
             devices_ready: false,
             changed_at: Instant::now(),
             draining_since: None,
@@ -182,6 +188,7 @@ impl Encryption {
         let mut nodes = state.encrypting();
         // Two nodes behind NAT may be unable to reach each other, and have no need to.
         nodes.retain(|node| !state.is_across_nat(node) || state.shares_network(node, true));
+        nodes.retain(|node| !self.not_ready_nodes.contains(&node.name));
         let is_silent = |key| self.across_nat.get(&key).is_some_and(|observed| observed.is_silent);
         let unreachable = |round: &Round| {
             let is_down = |key: &NodeKey| {

@@ -8,7 +8,11 @@ mod saved;
 mod silence;
 mod vtep;
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Context as _;
 use overlay_api::types::BuiltinNetwork;
@@ -57,6 +61,8 @@ pub(super) struct UnderlayManager {
     silence: Silence,
     /// The note about the nodes that have never replied.
     pub(super) silent_nodes: Option<Problem>,
+    /// The nodes that are not ready and do not reply.
+    pub(super) down_nodes: BTreeSet<String>,
 }
 
 impl UnderlayManager {
@@ -107,6 +113,7 @@ impl UnderlayManager {
             nat_paths: NatPaths::open(state_dir),
             silence: Silence::open(state_dir),
             silent_nodes: None,
+            down_nodes: BTreeSet::new(),
         })
     }
 
@@ -130,6 +137,15 @@ impl UnderlayManager {
 
     pub(super) fn probes(&self) -> &Probes {
         &self.probes
+    }
+
+    /// Moves the VTEP to the address that the cluster assigns, once the host has that address.
+    pub(super) async fn follow(&mut self, vtep: IpAddr, host: &dyn HostNetwork) {
+        let select = UnderlaySelect::Addresses(vtep.into());
+        if self.select != select && host.underlay_link(&select, None).await.is_ok() {
+            tracing::info!(to = %vtep, "the VTEP address changes");
+            self.select = select;
+        }
     }
 
     /// Reads the device, its addresses and MTU, and the next hops to the other nodes.

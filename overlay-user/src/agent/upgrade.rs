@@ -13,7 +13,7 @@ use overlay_model::{
 
 use super::{
     configure::{AgentArgs, configure},
-    open_options, preflight,
+    open_options, preflight, underlay,
     wiring::Agent,
 };
 use crate::engine::{self, Capabilities};
@@ -21,11 +21,12 @@ use crate::engine::{self, Capabilities};
 /// Swaps the programs, and the maps if their version differs, without interrupting traffic. A failure before
 /// all links are swapped is rolled back. With `downgrade`, it also replaces maps of a newer version.
 pub fn upgrade(paths: &Paths, downgrade: bool) -> anyhow::Result<ExitCode> {
-    let config = configure(paths, &AgentArgs::default())?;
+    let mut config = configure(paths, &AgentArgs::default())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         preflight::check(&paths.pin_dir)?;
-        let launcher = engine::select(&config);
+        let mut launcher = engine::select(&config);
+        launcher.choose_vtep(paths, &mut config, underlay::last_vtep(&paths.state_dir)).await?;
         let (mut agent, agent_is_running) = open(paths, &config, launcher.capabilities(), downgrade).await?;
         let staged = agent.reconciler.datapath.is_staged();
         let before = agent.reconciler.datapath.programs()?;

@@ -5,6 +5,7 @@ mod collect;
 mod dns;
 mod evidence;
 mod external;
+mod foreign_pod;
 mod frames;
 mod local;
 mod path;
@@ -64,6 +65,9 @@ impl Explanation {
 pub(super) async fn run(mut agents: Agents, args: &Explain) -> Result<Explanation> {
     let directory = Directory::fetch(&agents).await?;
     let [from, to] = [&args.from, &args.to].map(|name| agents.qualify(name, |name| !directory.lacks(name)));
+    if let Some(cause) = foreign_pod::find(&agents, &directory, [&from, &to]).await {
+        return Ok(Explanation::new(from, to, cause));
+    }
     let mut found = match from.parse() {
         Ok(client) if directory.is_external(&from) || directory.lacks(&from) => {
             external::run(&agents, &directory, client, args).await?

@@ -27,13 +27,17 @@ impl Neighbours {
         let [usual, early] = NAMES;
         if self.migrate_from_flannel || self.conf.conf_dir.join(early).exists() { early } else { usual }
     }
+
+    /// Whether the node has our configuration, so that pods may use our network already.
+    pub(super) fn is_installed(&self) -> bool {
+        NAMES.iter().any(|name| self.conf.conf_dir.join(name).exists())
+    }
 }
 
 /// Refuses a first installation beside another network plugin; returns a warning to print.
 pub(super) fn check(neighbours: &Neighbours) -> Result<String> {
     let (dir, name) = (&neighbours.conf.conf_dir, neighbours.own_name());
-    // Pods may use our network already, so the agent must start.
-    let is_accepted = neighbours.allow_other || NAMES.iter().any(|name| dir.join(name).exists());
+    let is_accepted = neighbours.allow_other || neighbours.is_installed();
     let foreign = others(dir).into_iter().filter(|other| !is_copy(&dir.join(other)));
     let (before, after): (Vec<_>, Vec<_>) = foreign.partition(|other| other.as_str() < name);
     let is_provider = |file: &&String| {

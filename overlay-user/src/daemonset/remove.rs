@@ -2,6 +2,7 @@
 
 use std::{
     net::SocketAddr,
+    path::Path,
     thread,
     time::{Duration, Instant},
 };
@@ -22,6 +23,9 @@ use crate::uninstall;
 
 /// How long `--wait` waits for the agent to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The CNI directories of k3s while its own flannel is on. The chart installs into these too.
+const K3S_CONF_DIR: &str = "var/lib/rancher/k3s/agent/etc/cni/net.d";
+const K3S_BIN_DIR: &str = "var/lib/rancher/k3s/data/cni";
 
 /// Cleans up the node. Safe to rerun after a failure at any step.
 pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result<()> {
@@ -40,15 +44,20 @@ pub(super) fn run(paths: &Paths, node: &Node, conf: &Conf, wait: bool) -> Result
         api_server::record(&node.host_root, &paths.run_dir)?;
     }
     let left = overlay_kubernetes::leave(paths, &config);
-    // Remove the configuration before the plugin that it refers to.
-    conflist::remove(&conf.conf_dir)?;
-    let plugin = node.bin_dir.join(CNI_NAME);
-    files::remove(&plugin).with_context(|| format!("cannot remove {}", plugin.display()))?;
-    loopback::remove(&node.bin_dir)?;
+    remove_plugin(&conf.conf_dir, &node.bin_dir)?;
+    remove_plugin(&node.host_root.join(K3S_CONF_DIR), &node.host_root.join(K3S_BIN_DIR))?;
     uninstall::remove(paths)?;
     left.context("the host is clean, but its Node object is not; run this again")?;
     println!("removed the plugin, its configuration, annotations, links, pins, devices and files");
     probes.map_or(Ok(()), serve_probes)
+}
+
+/// Removes the configuration, and then the plugins that it refers to.
+fn remove_plugin(conf_dir: &Path, bin_dir: &Path) -> Result<()> {
+    conflist::remove(conf_dir)?;
+    let plugin = bin_dir.join(CNI_NAME);
+    files::remove(&plugin).with_context(|| format!("cannot remove {}", plugin.display()))?;
+    loopback::remove(bin_dir)
 }
 
 /// Serves probes until SIGTERM. A DaemonSet restarts a pod that exits, and its rollout completes only when all pods are

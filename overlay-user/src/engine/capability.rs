@@ -90,6 +90,9 @@ pub(crate) trait LocalAllocator: Sync {
 
     /// Creates an endpoint, or returns the host's own.
     fn allocate(&self, requested: &EndpointRequest) -> ApiResult<EndpointId>;
+
+    /// Waits briefly, without the agent's lock, until the other nodes can know a new endpoint.
+    async fn wait_announced(&self, id: &EndpointId);
 }
 
 /// Allocates endpoints and may wait for other nodes, so `allocate` is called without the agent's lock.

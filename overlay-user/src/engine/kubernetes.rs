@@ -1,16 +1,25 @@
 //! The `kubernetes` engine: adapts [`overlay_kubernetes`], which watches the API server.
 
-use std::sync::Arc;
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
+use anyhow::Context as _;
 use async_trait::async_trait;
 use overlay_api::server::{ApiError, ApiResult};
+use overlay_gossip::bootstrap;
 use overlay_host::netlink::{veth, wireguard};
 use overlay_kubernetes::{Announcement, Changes, Kubernetes, NETWORK, PodError};
 use overlay_model::{
     cluster::{EndpointId, EndpointRequest},
     config::{self, Config},
     paths::Paths,
-    problem::Problem,
+    problem::{Finding, Problem},
     tables::event::Event,
 };
 use overlay_util::{tasks::Tasks, words::quoted};
@@ -27,12 +36,40 @@ const CAPABILITIES: Capabilities = Capabilities {
     pod_network: Some(NETWORK),
 };
 
-pub(super) struct KubernetesLauncher;
+#[derive(Default)]
+pub(super) struct KubernetesLauncher {
+    /// The address in `NODE_IP`.
+    given_vtep: Option<IpAddr>,
+    /// Whether neither the configuration nor `NODE_IP` names the VTEP address.
+    follows_node: bool,
+}
 
 #[async_trait(?Send)]
 impl Launcher for KubernetesLauncher {
     fn capabilities(&self) -> Capabilities {
         CAPABILITIES
+    }
+
+    async fn choose_vtep(
+        &mut self,
+        paths: &Paths,
+        config: &mut Config,
+        last: Option<IpAddr>,
+    ) -> anyhow::Result<()> {
+        if !config.node.vtep_is_detected {
+            return Ok(());
+        }
+        self.given_vtep = config.node.vteps.map(|vteps| vteps.first());
+        self.follows_node = self.given_vtep.is_none();
+        if self.follows_node {
+            // A cloud controller may need the pod network before it can give the Node an address.
+            let known = overlay_kubernetes::node_address(paths, config).await.or(last);
+            let vtep = known.or_else(|| bootstrap::default_address().ok()).context(
+                "the Node has no known address, and the host has no default route; give the kubelet --node-ip, or set node.underlay",
+            )?;
+            config.node.vteps = Some(vtep.into());
+        }
+        Ok(())
     }
 
     async fn start(&mut self, paths: &Paths, config: &Config, node: LocalNode) -> anyhow::Result<Started> {
@@ -45,7 +82,8 @@ impl Launcher for KubernetesLauncher {
         let is_attached = move |id: &EndpointId| devices.contains(&veth::host_ifname(id));
         let client = Kubernetes::start(paths, &config, announcement(&node.status), is_attached).await?;
         let events = Box::new(client.changes());
-        Ok((Arc::new(KubernetesEngine(client)), events))
+        let (given_vtep, follows_node) = (self.given_vtep, self.follows_node.into());
+        Ok((Arc::new(KubernetesEngine { client, given_vtep, follows_node }), events))
     }
 
     async fn snapshot(&self, _paths: &Paths, _config: &Config) -> anyhow::Result<Event> {
@@ -61,7 +99,12 @@ impl Events for Changes {
     }
 }
 
-struct KubernetesEngine(Kubernetes);
+struct KubernetesEngine {
+    client: Kubernetes,
+    given_vtep: Option<IpAddr>,
+    /// Becomes true once `NODE_IP` turns out to be the Node's address, and so no choice of the administrator.
+    follows_node: AtomicBool,
+}
 
 #[async_trait]
 impl Engine for KubernetesEngine {
@@ -74,27 +117,41 @@ impl Engine for KubernetesEngine {
     }
 
     async fn changes(&self) -> Vec<Event> {
-        self.0.take_events()
+        self.client.take_events()
     }
 
     fn announce_status(&self, status: &NodeStatus) {
-        self.0.announce(announcement(status));
+        self.client.announce(announcement(status));
     }
 
     fn tasks(&self) -> Tasks {
-        self.0.tasks().clone()
+        self.client.tasks().clone()
     }
 
     fn problems(&self) -> Vec<Problem> {
-        self.0.problems()
+        self.client.problems()
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        self.client.findings()
+    }
+
+    fn not_ready_nodes(&self) -> BTreeSet<String> {
+        self.client.not_ready_nodes()
+    }
+
+    fn assigned_vtep(&self) -> Option<IpAddr> {
+        let address = self.client.node_address()?;
+        let is_given = self.given_vtep == Some(address);
+        (self.follows_node.fetch_or(is_given, Ordering::Relaxed) || is_given).then_some(address)
     }
 
     fn report_overflow(&self, problem: Option<Problem>) {
-        self.0.report_overflow(problem);
+        self.client.report_overflow(problem);
     }
 
     fn note(&self) -> Option<Problem> {
-        self.0.note()
+        self.client.note()
     }
 
     fn endpoint_source(&self) -> EndpointSource<'_> {
@@ -102,15 +159,15 @@ impl Engine for KubernetesEngine {
     }
 
     async fn own_endpoints(&self) -> Vec<EndpointId> {
-        self.0.pods()
+        self.client.pods()
     }
 
     async fn publishes(&self, id: &EndpointId) -> bool {
-        self.0.is_stranded(id)
+        self.client.is_stranded(id)
     }
 
     async fn release_endpoint(&self, id: &EndpointId) {
-        self.0.delete_endpoint(id);
+        self.client.delete_endpoint(id);
     }
 
     fn refuse_query(&self, node: &str) -> ApiError {
@@ -128,11 +185,15 @@ impl Engine for KubernetesEngine {
 #[async_trait]
 impl LocalAllocator for KubernetesEngine {
     async fn prepare(&self, name: Option<&str>) {
-        self.0.wait_for_rules(name).await;
+        self.client.wait_for_rules(name).await;
+    }
+
+    async fn wait_announced(&self, id: &EndpointId) {
+        self.client.wait_for_claim(id).await;
     }
 
     fn allocate(&self, requested: &EndpointRequest) -> ApiResult<EndpointId> {
-        self.0.add_endpoint(requested).map_err(|error| match error {
+        self.client.add_endpoint(requested).map_err(|error| match error {
             PodError::NoPodCidr(reason) | PodError::ForeignDevice(reason) => ApiError::unavailable(reason),
             PodError::PoliciesUnreadable(_) | PodError::PoliciesPending | PodError::UnknownPod(_) => {
                 ApiError::unavailable(error.to_string())

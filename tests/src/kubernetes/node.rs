@@ -112,7 +112,7 @@ impl Node {
         serde_json::from_str(&output).with_context(|| format!("overlay {command} on {}: {output}", self.name))
     }
 
-    pub(super) fn start_kubelet(&self, lab: &str, node_ips: &str, images: &[PathBuf]) -> Result<()> {
+    pub(super) fn start_kubelet(&self, lab: &str, address_flag: &str, images: &[PathBuf]) -> Result<()> {
         self.write("/run/containerd.toml", include_str!("files/containerd.toml"))?;
         self.start("containerd", "--config /run/containerd.toml")?;
         until("containerd responds", CONVERGE_TIMEOUT, || self.sh("ctr version"))?;
@@ -124,6 +124,6 @@ impl Node {
         self.write("/run/kubelet.yaml", include_str!("files/kubelet.yaml"))?;
         let name = &self.name;
         let files = "--config=/run/kubelet.yaml --kubeconfig=/etc/kubernetes/kubelet.conf";
-        self.start("kubelet", &format!("{files} --node-ip={node_ips} --cgroup-root=/{lab}/{name}"))
+        self.start("kubelet", &format!("{files} {address_flag} --cgroup-root=/{lab}/{name}"))
     }
 }

@@ -77,10 +77,7 @@ fn the_values_of_each_release_take_effect() {
             [&config["cluster"]["kubernetes"], &config["node"], &config["firewall"]],
             [&values["kubernetes"], &values["node"], &values["firewall"]],
         );
-        // In a pod, the environment has the VTEP address.
-        let (before, after) = text.split_once("[node]").unwrap_or((text, ""));
-        Config::parse(&format!("{before}\n[node]\nvtep = \"10.88.0.1\"{after}"), "h1")
-            .expect("the agent accepts it");
+        Config::parse(text, "h1").expect("the agent accepts it");
     }
 }
 
@@ -115,6 +112,15 @@ fn the_distribution_selects_the_host_paths() {
     for name in ["", "k3s", "rke2", "k0s"] {
         assert_eq!(paths(&format!("distribution={name}")), ["/opt/cni/bin", "/etc/cni/net.d", ""], "{name}");
     }
+    let of_k3s = |values: &str| {
+        let objects = objects(&run(template(&helm).arg("--set").arg(values)).expect("rendered"));
+        ["/k3s/bin", "/k3s/net.d"].map(|at| mounted(&objects, at).join(" "))
+    };
+    let [bin, conf] = ["/var/lib/rancher/k3s/data/cni", "/var/lib/rancher/k3s/agent/etc/cni/net.d"];
+    assert_eq!(of_k3s("distribution=k3s"), [bin, conf]);
+    assert_eq!(of_k3s("distribution=k3s,cni.binDir=/b"), ["", conf]);
+    assert_eq!(of_k3s("distribution=k3s,cni.confDir=/c"), [bin, ""]);
+    assert_eq!(of_k3s("distribution=rke2"), ["", ""]);
     let (bin, conf) = (format!("{SNAP}/opt/cni/bin"), format!("{SNAP}/args/cni-network"));
     assert_eq!(paths("distribution=microk8s"), [&*bin, &conf, &credentials]);
     assert_eq!(paths("distribution=microk8s,cni.binDir=/b"), ["/b", &conf, &credentials]);

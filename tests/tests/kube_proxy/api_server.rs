@@ -43,7 +43,16 @@ fn the_watches_recover_from_every_fault() -> Result<()> {
         cluster.api.fail("Service", None);
         until("the view is current", TIMEOUT, || host.cli(&format!("service show late{code}.default")))?;
     }
-    until("the node is healthy", TIMEOUT, || host.cli("status")).map(drop)
+    // The server restarts: the backoff grows during the outage, and then the revision has expired.
+    until("the node is healthy", TIMEOUT, || host.cli("status"))?;
+    let requests = cluster.api.requests("Service");
+    cluster.api.fail("Service", Some(429));
+    wait_for("the backoff has grown", TIMEOUT, || cluster.api.requests("Service") >= requests + 3);
+    cluster.apply(&Service::new("missed", addresses::cluster_ip(20), 8080, Vec::new()));
+    cluster.api.disturb(Event(410));
+    cluster.api.fail("Service", None);
+    until("the node is healthy", TIMEOUT, || host.cli("status"))?;
+    host.cli("service show missed.default").map(drop).context("the node is healthy with an outdated view")
 }
 
 #[test]

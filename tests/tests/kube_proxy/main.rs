@@ -4,6 +4,7 @@ mod api_server;
 mod differential;
 mod direct;
 mod fixed_source_port;
+mod history;
 mod many_ports;
 mod migration;
 mod nat;

@@ -1,6 +1,7 @@
 //! NetworkPolicies, with real traffic.
 
 mod lifecycle;
+mod new_pods;
 mod random;
 mod scale;
 mod traffic;

@@ -44,8 +44,12 @@ impl Shared {
     }
 
     pub(crate) fn running(&self) -> Result<Cluster<'_>> {
+        self.installed_by(APPLY)
+    }
+
+    pub(crate) fn installed_by(&self, command: &str) -> Result<Cluster<'_>> {
         let (lab, before_install) = once(&self.bare, start)?;
-        once(&self.running, || install(lab))?;
+        once(&self.running, || install(lab, command))?;
         Ok(Cluster {
             lab,
             before_install,
@@ -74,10 +78,10 @@ fn start() -> Result<(Lab, Snapshot)> {
     Ok((lab, before))
 }
 
-fn install(lab: &Lab) -> Result<()> {
+fn install(lab: &Lab, command: &str) -> Result<()> {
     lab.nodes[0].stop("kube-controller-manager")?;
     lab.start_controllers(true)?;
-    lab.sh(APPLY)?;
+    lab.sh(command)?;
     lab.rolled_out()?;
     lab.sh("kubectl apply -f tests/tests/kubernetes/files/workloads.yaml")?;
     let first = &lab.ready("web", 2)?[0];

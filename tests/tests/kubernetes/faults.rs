@@ -29,7 +29,7 @@ const OUTAGE: Duration = Duration::from_mins(2);
 /// Runs `work` under load, and fails if anything is lost. The load consists of numbered datagrams between pods on
 /// different nodes, and requests to a ClusterIP and a NodePort. UDP requests have no retransmission that could hide a
 /// gap.
-fn under_load(
+pub(crate) fn under_load(
     cluster: &Cluster<'_>,
     name: &str,
     node_port: u16,

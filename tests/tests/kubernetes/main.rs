@@ -7,6 +7,7 @@ mod agents;
 mod cluster;
 mod diagnosis;
 mod faults;
+mod history;
 mod ingress;
 mod install;
 mod packages;
@@ -14,6 +15,7 @@ mod pods;
 mod scale;
 mod services;
 mod start_time;
+mod upgrade;
 
 use std::process::ExitCode;
 
@@ -73,6 +75,9 @@ const STEPS: &[(&str, Step)] = &[
     ("kube_proxy", Running(ingress::kube_proxy)),
     (HOLD, Running(hold)),
     ("uninstall", Running(install::uninstall)),
+    ("starting_states", Alone(history::starting_states)),
+    ("k3s", Alone(history::k3s)),
+    ("upgrade", Alone(upgrade::from_latest_release)),
     ("ipv6_only", Alone(agents::ipv6_only)),
     ("old_server", Alone(scale::old_server)),
     ("scale", Alone(scale::large)),

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use overlay_lab::until;
 use overlay_tests::kubernetes::{APPLY, Lab, Options, SLOW, path_from_env};
+use serde_json::{Value, json};
 
 const TEMPLATE: &str = "helm template overlay deploy/helm/overlay -n kube-system";
 
@@ -41,26 +42,52 @@ pub(crate) fn deb(lab: &Lab) -> Result<()> {
     lab.outside.script(line, &[&package.to_string_lossy()]).map(drop)
 }
 
-/// An agent's token patches its own Node, and no other.
+/// An agent's token patches its own annotations and condition on its own Node, and nothing else.
 pub(crate) fn admission() -> Result<()> {
     let lab = Lab::up("admission", Options::nodes(1)?)?;
     lab.sh("helm install overlay deploy/helm/overlay -n kube-system")?;
     for node in ["own", "other"] {
-        lab.create("/api/v1/nodes", &serde_json::json!({ "metadata": { "name": node } }))?;
+        lab.create("/api/v1/nodes", &json!({ "metadata": { "name": node } }))?;
     }
     lab.sh(r#"kubectl -n kube-system run agent --image=x --overrides='{"spec":{"nodeName":"own","serviceAccountName":"overlay"}}'"#)?;
     let token = lab.sh(
         "kubectl -n kube-system create token overlay --bound-object-kind=Pod --bound-object-name=agent",
     )?;
-    let patch = |node| {
-        let annotation = r#"{"metadata":{"annotations":{"overlay/vtep":"192.0.2.1"}}}"#;
-        format!("kubectl --token={} patch node {node} --subresource=status -p '{annotation}'", token.trim())
+    let patch = |node, body: &Value| {
+        format!("kubectl --token={} patch node {node} --subresource=status -p '{body}'", token.trim())
     };
+    let metadata = |field: &str, value: Value| json!({ "metadata": { field: value } });
+    let condition = |fields: Value| json!({ "status": { "conditions": [fields] } });
+    let announcement = metadata("annotations", json!({ "overlay/vtep": "192.0.2.1" }));
+    lab.sh("kubectl label node own rack=1; kubectl annotate node own owner=a")?;
+    lab.patch("/api/v1/nodes/own/status", &condition(json!({ "type": "Ready", "status": "False" })))?;
     // kubectl reads the subresource first.
     lab.sh("kubectl create clusterrole read --verb=get --resource=nodes/status")?;
     lab.sh("kubectl create clusterrolebinding read --clusterrole=read --serviceaccount=kube-system:overlay")?;
-    until("the policy is active", SLOW, || refused(&lab, &patch("other"), "only its own Node"))?;
-    lab.sh(&patch("own")).map(drop)
+    until("the policy is active", SLOW, || {
+        refused(&lab, &patch("other", &announcement), "only its own Node")
+    })?;
+    for body in [
+        metadata("labels", json!({ "node-restriction.kubernetes.io/secure": "true" })),
+        metadata("labels", json!({ "rack": null })),
+        metadata("annotations", json!({ "owner": "b" })),
+        metadata("annotations", json!({ "owner": null })),
+        metadata("finalizers", json!(["example.com/hold"])),
+        json!({ "status": { "addresses": [{ "type": "InternalIP", "address": "192.0.2.9" }] } }),
+        json!({ "status": { "capacity": { "cpu": "99" } } }),
+        condition(json!({ "type": "Ready", "status": "True" })),
+        condition(json!({ "type": "Ready", "$patch": "delete" })),
+    ] {
+        refused(&lab, &patch("own", &body), "only the annotations")?;
+    }
+    [
+        announcement,
+        metadata("annotations", json!({ "overlay/vtep": null })),
+        condition(json!({ "type": "NetworkUnavailable", "status": "False" })),
+        condition(json!({ "type": "NetworkUnavailable", "$patch": "delete" })),
+    ]
+    .iter()
+    .try_for_each(|body| lab.sh(&patch("own", body)).map(drop))
 }
 
 /// In a migration, Helm and kubectl say which connections a node's rollback interrupts.
@@ -75,7 +102,7 @@ pub(crate) fn move_warning() -> Result<()> {
     let helm = "helm upgrade --install overlay deploy/helm/overlay -n kube-system";
     let label = |arguments| format!("kubectl label node other --overwrite {arguments}");
     let dry_run = label("overlay/network=flannel --dry-run=server");
-    lab.create("/api/v1/nodes", &serde_json::json!({ "metadata": { "name": "other" } }))?;
+    lab.create("/api/v1/nodes", &json!({ "metadata": { "name": "other" } }))?;
     check(&label("overlay/network=overlay"), false)?;
 
     check(&format!("{helm} --set kubernetes.migrate_from_flannel=true"), true)?;

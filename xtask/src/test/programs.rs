@@ -24,7 +24,10 @@ pub(super) fn prepare(tier: Tier, options: &Options) -> Result<Programs> {
     let mut programs = vec![("OVERLAY_BIN", project::overlay(false))];
     #[expect(clippy::wildcard_enum_match_arm, reason = "most tiers start no other program")]
     match tier {
-        Tier::Kubernetes => return kubernetes::programs(options.full),
+        Tier::Kubernetes => {
+            let earlier = optional("OVERLAY_RELEASES_DIR", || earlier::binary(Release::LATEST))?;
+            return Ok(kubernetes::programs(options.full)?.into_iter().chain(earlier).collect());
+        }
         Tier::Release => return release::programs(options.full),
         Tier::Booted => return booted::programs(),
         Tier::Conformance => return conformance::programs(),

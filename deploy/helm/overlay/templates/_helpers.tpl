@@ -47,6 +47,18 @@ labels:
 {{ if and (include "overlay.enabled" .) (.Values.kubernetes | default dict).migrate_from_flannel }}true{{ end }}
 {{- end }}
 
+{{/* Each node refuses this too, but only after it has been drained. Without a cluster, lookup finds nothing. */}}
+{{- define "overlay.checkFlannel" -}}
+{{- if and .Release.IsInstall (include "overlay.migrating" .) (not (regexMatch `(?m)^\s*encrypted\s*=` (include "overlay.config" .))) }}
+{{- range (lookup "v1" "Node" "" "").items }}
+{{- $backend := get (.metadata.annotations | default dict) "flannel.alpha.coreos.com/backend-type" }}
+{{- if has $backend (list "wireguard" "ipsec" "extension") }}
+{{- fail (printf "flannel's backend %q encrypts, but the nodes that have moved to overlay exchange plaintext; to accept that until the migration has ended, set kubernetes.encrypted=false; or else remove flannel first, and install with kubernetes.encrypted=true" $backend) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* These connections have the host's address in our network as their source, which the uninstall removes. */}}
 {{- define "overlay.moveWarning" -}}
 Moving a node back to flannel interrupts the connections through its NodePorts, and from its host to pods and Services; take it out of external load balancers first.

@@ -1,5 +1,10 @@
 {{- if include "overlay.enabled" . -}}
+{{- include "overlay.checkFlannel" . -}}
 {{- $isMicroK8s := eq (.Values.distribution | default "") "microk8s" -}}
+{{- $isK3s := eq (.Values.distribution | default "") "k3s" -}}
+{{- $k3sBin := and $isK3s (not .Values.cni.binDir) -}}
+{{- $k3sConf := and $isK3s (not .Values.cni.confDir) -}}
+{{- $annotationFlag := (.Values.kubernetes | default dict).allow_ips_annotation | empty | ternary "" ", --allow-ips-annotation" -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -64,16 +69,26 @@ spec:
           {{- include "overlay.container" . | nindent 10 }}
               # To probe the kernel, and to read the CNI directory.
               add: [BPF, DAC_OVERRIDE, NET_ADMIN, PERFMON]
+          {{- if include "overlay.migrating" . }}
+          env:
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          {{- end }}
           volumeMounts:
+            {{- if include "overlay.migrating" . }}
+            - {name: config, mountPath: /etc/overlay, readOnly: true}
+            {{- end }}
             - {name: bpffs, mountPath: /host/sys/fs/bpf, readOnly: true}
             - {name: cni-conf, mountPath: /etc/cni/net.d, readOnly: true}
-        - name: install-plugin
-          args: [kubernetes, install-plugin, --host-root=/host]
-          {{- include "overlay.container" . | nindent 10 }}
+        {{- /* k3s reads its own directories while its flannel is on, and the default ones with --flannel-backend=none. */}}
+        {{- range $prefix := $k3sBin | ternary (list "" "k3s-") (list "") }}
+        - name: install-{{ $prefix }}plugin
+          args: [kubernetes, install-plugin, --host-root=/host{{ if $prefix }}, --bin-dir=/k3s/bin{{ end }}]
+          {{- include "overlay.container" $ | nindent 10 }}
               # With some installers, the CNI directories are not owned by root.
               add: [DAC_OVERRIDE]
           volumeMounts:
-            - {name: cni-bin, mountPath: /opt/cni/bin}
+            - {name: {{ $prefix }}cni-bin, mountPath: {{ $prefix | empty | ternary "/opt/cni/bin" "/k3s/bin" }}}
             - {name: run, mountPath: /run/overlay}
             # The kubelet's kubeconfig is in one of these. Only its server URL is used.
             - {name: host-etc, mountPath: /host/etc, readOnly: true}
@@ -81,13 +96,23 @@ spec:
             {{- if $isMicroK8s }}
             - {name: host-credentials, mountPath: /host/var/snap/microk8s/current/credentials, readOnly: true}
             {{- end }}
+        {{- end }}
         # Last, because the runtime calls the plugin as soon as this file exists.
         - name: install-config
-          args: [kubernetes, install-config{{ include "overlay.neighbours" . }}{{ if (.Values.kubernetes | default dict).allow_ips_annotation }}, --allow-ips-annotation{{ end }}]
+          args: [kubernetes, install-config{{ include "overlay.neighbours" . }}{{ $annotationFlag }}]
           {{- include "overlay.container" . | nindent 10 }}
               add: [DAC_OVERRIDE]
           volumeMounts:
             - {name: cni-conf, mountPath: /etc/cni/net.d}
+        {{- if $k3sConf }}
+        # k3s never deletes the configuration of its flannel, so that file is no conflict.
+        - name: install-k3s-config
+          args: [kubernetes, install-config, --conf-dir=/k3s/net.d, --allow-other{{ if include "overlay.migrating" . }}, --migrate-from-flannel{{ end }}{{ $annotationFlag }}]
+          {{- include "overlay.container" . | nindent 10 }}
+              add: [DAC_OVERRIDE]
+          volumeMounts:
+            - {name: k3s-cni-conf, mountPath: /k3s/net.d}
+        {{- end }}
       containers:
         - name: agent
           args: [agent]
@@ -97,8 +122,6 @@ spec:
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: NODE_IP
-              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             # An unprivileged container cannot write to its own /sys and /proc/sys.
             - {name: OVERLAY_PIN_DIR, value: /host/sys/fs/bpf/overlay}
             - {name: OVERLAY_SYSCTL_DIR, value: /host/proc/sys/net}
@@ -132,6 +155,12 @@ spec:
         - {name: bpffs, hostPath: {path: /sys/fs/bpf, type: Directory}}
         - {name: sysctl, hostPath: {path: /proc/sys/net, type: Directory}}
         {{- include "overlay.cniVolumes" . | nindent 8 }}
+        {{- if $k3sBin }}
+        - {name: k3s-cni-bin, hostPath: {path: /var/lib/rancher/k3s/data/cni, type: DirectoryOrCreate}}
+        {{- end }}
+        {{- if $k3sConf }}
+        - {name: k3s-cni-conf, hostPath: {path: /var/lib/rancher/k3s/agent/etc/cni/net.d, type: DirectoryOrCreate}}
+        {{- end }}
         - {name: host-etc, hostPath: {path: /etc, type: Directory}}
         - {name: host-var-lib, hostPath: {path: /var/lib, type: Directory}}
         {{- if $isMicroK8s }}

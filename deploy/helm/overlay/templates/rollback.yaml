@@ -39,8 +39,6 @@ spec:
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - name: NODE_IP
-              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             - {name: OVERLAY_PIN_DIR, value: /host/sys/fs/bpf/overlay}
             - {name: OVERLAY_SYSCTL_DIR, value: /host/proc/sys/net}
           # The agent may still listen on this port, but has no such path.

@@ -104,7 +104,8 @@ pub struct Interface {
     pub routed_clients: bool,
     /// Whether the containers are pods, which reach all host addresses and whose services may have external backends.
     pub pods: bool,
-    /// The pod CIDRs that another network plugin still serves. The host forwards between those pods and ours.
+    /// The pod CIDRs that another network plugin still serves. The host forwards between those pods and ours. A
+    /// single address is that of such a pod's host: it reaches our pods, and their connections to it are masqueraded.
     pub unmigrated_pods: Vec<IpNet>,
     /// Ports that are forwarded straight to a backend on this host if the client is external, so that the backend sees
     /// the client's address. They take precedence over `Rules::translations`.

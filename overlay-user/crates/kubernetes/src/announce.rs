@@ -1,19 +1,27 @@
 //! Maintains this node's annotations and `NetworkUnavailable` condition on its Node, and removes them on uninstall.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant, SystemTime},
+};
 
 use anyhow::anyhow;
 use kube::api::{Patch, PatchParams};
 use overlay_model::{config::Config, paths::Paths};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::{
     Kubernetes,
+    claims::{self, Held},
     client::{self, Backoff, Server, has_status},
     node::{ANNOTATIONS, CONDITION, NodeObject, Protection, REASON, nat_annotation},
     view::View,
     watch::Watched as _,
 };
+
+/// How often lingering claims are checked, and how long the watch may take to deliver a patched Node.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Patches the Node whenever it differs from the desired state.
 pub(super) async fn run(engine: Kubernetes, server: Server) {
@@ -29,6 +37,36 @@ pub(super) async fn run(engine: Kubernetes, server: Server) {
         engine.view().announce_error = failed.map(|error| server.failure("announce this node", &error));
         // Wait after a success too: the watch has not delivered the patched Node yet.
         backoff.wait().await;
+    }
+}
+
+/// Patches the Node's claims whenever they differ from the desired ones. New pods wait for this, so it has no delay.
+pub(super) async fn run_claims(engine: Kubernetes, server: Server) {
+    let (name, mut changes) = (engine.view().name.clone(), engine.changes());
+    let (mut held, mut backoff) = (Held::default(), Backoff::new());
+    loop {
+        let desired = held.update(&engine.view(), Instant::now());
+        let is_idle = desired.as_ref().is_none_or(BTreeMap::is_empty);
+        let differs = |desired: &_| engine.view().own_claims().is_some_and(|claims| claims != desired);
+        let Some(desired) = desired.filter(differs) else {
+            engine.view().claim_error = None;
+            if is_idle {
+                changes.next().await;
+            } else {
+                let _unchanged = timeout(CLAIM_INTERVAL, changes.next()).await;
+            }
+            continue;
+        };
+        let annotations =
+            json!({ "metadata": { "annotations": { claims::ANNOTATION: claims::format(&desired) } } });
+        if let Err(error) = patch(&server, &name, annotations).await {
+            let failure = server.failure("announce the addresses of new pods", &error);
+            engine.change(|view| view.claim_error = Some(failure));
+            backoff.wait().await;
+        } else {
+            backoff = Backoff::new();
+            engine.wait_while(CLAIM_INTERVAL, |view| view.own_claims() != Some(&desired)).await;
+        }
     }
 }
 
@@ -72,7 +110,9 @@ pub fn leave(paths: &Paths, config: &Config) -> anyhow::Result<()> {
 }
 
 async fn withdraw(server: &Server, name: &str) -> kube::Result<()> {
-    let node = patch(server, name, annotation_patch(&BTreeMap::new())).await?;
+    let mut annotations = annotation_patch(&BTreeMap::new());
+    annotations["metadata"]["annotations"][claims::ANNOTATION] = Value::Null;
+    let node = patch(server, name, annotations).await?;
     // By now another CNI plugin may own the condition.
     if node.facts().node().is_some_and(|node| node.is_up) {
         patch(

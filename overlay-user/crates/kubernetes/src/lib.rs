@@ -1,9 +1,9 @@
 //! The `kubernetes` engine, which reads the cluster from an API server.
 //!
 //! It watches Nodes, Services, `EndpointSlices` and NetworkPolicies. Each node allocates addresses from its own podCIDRs,
-//! so Pods and Namespaces are watched only while a policy is enforced.
-//! `watch` feeds the `View`, which is pure and turns objects into the agent's events. `announce` updates this node's
-//! Node object.
+//! so Namespaces and the Pods of other nodes are watched only while a policy is enforced.
+//! `watch` feeds the `View`, which is pure and turns objects into the agent's events. `assumptions` finds the objects that
+//! contradict the view. `announce` updates this node's Node object.
 //!
 //! # The paths of packets
 //!
@@ -23,12 +23,17 @@
 //!   connection to it is translated at the pod, and keeps its source address.
 
 mod announce;
+mod assumptions;
+mod claims;
 mod client;
 mod deprecated;
+mod flannel;
+mod foreign_device;
 mod health_checks;
 mod migration;
 mod node;
 mod objects;
+mod own_node;
 mod pods;
 mod policy;
 mod proxy;
@@ -42,15 +47,17 @@ mod warnings;
 mod watch;
 
 use std::{
+    collections::BTreeSet,
+    net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use overlay_model::{
     cluster::{EndpointId, EndpointRequest},
     config::Config,
     paths::{Paths, state::PODS},
-    problem::Problem,
+    problem::{Finding, Problem},
     tables::event::Event,
 };
 use overlay_util::{
@@ -66,6 +73,7 @@ pub use self::{
     announce::leave,
     client::{cause, choose_proxy},
     node::Announcement,
+    own_node::{check_migration, node_address},
     pods::PodError,
 };
 use self::{
@@ -83,6 +91,8 @@ pub const SERVER_FILE: &str = "api-server";
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new pod waits for its rules to become known; less than the plugin waits for the agent.
 const RULES_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a new pod waits for the claim of its addresses.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay of `Changes::settled`.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
@@ -142,25 +152,22 @@ impl Kubernetes {
         let view = Mutex::new(view);
         let this =
             Self(Arc::new(Shared { tasks: Tasks::default(), view, changed: Sender::new(()), pods_file }));
-        migration::read_routes(&this);
+        foreign_device::read_routes(&this);
         let (tasks, connected) = (this.tasks(), (this.clone(), server));
-        tasks.spawn_infallible("migration", &this, migration::run);
+        tasks.spawn_infallible("foreign devices", &this, foreign_device::run);
         watch::spawn_all(tasks, &connected);
         tasks.spawn_infallible("Events", &connected, |(this, server)| warnings::run(this, server));
         tasks.spawn_infallible("the Node's annotations", &connected, |(this, server)| {
             announce::run(this, server)
         });
+        tasks.spawn_infallible("the addresses of new pods", &connected, |(this, server)| {
+            announce::run_claims(this, server)
+        });
         tasks.spawn_infallible("health check ports", &this, health_checks::run);
         let healthz = (this.clone(), config.cluster.kubernetes.healthz_port);
         tasks.spawn_infallible("the healthz port", &healthz, |(this, port)| proxy::run(this, port));
-        let mut changes = this.changes();
-        let synced = async {
-            while !this.view().is_synced() {
-                changes.next().await;
-            }
-        };
         // On timeout, `take_events` reports what is still missing.
-        let _timed_out = timeout(INITIAL_SYNC_TIMEOUT, synced).await;
+        this.wait_while(INITIAL_SYNC_TIMEOUT, |view| !view.is_synced()).await;
         Ok(this)
     }
 
@@ -194,19 +201,16 @@ impl Kubernetes {
 
     /// Waits for the objects that determine a new pod's rules. If they do not arrive, `add_endpoint` fails.
     pub async fn wait_for_rules(&self, name: Option<&str>) {
-        let is_pending = || {
-            matches!(
-                self.view().check_rules_known(name),
-                Err(PodError::PoliciesPending | PodError::UnknownPod(_))
-            )
+        let is_pending = |view: &View| {
+            matches!(view.check_rules_known(name), Err(PodError::PoliciesPending | PodError::UnknownPod(_)))
         };
-        let mut changes = self.changes();
-        let known = async {
-            while is_pending() {
-                changes.next().await;
-            }
-        };
-        let _timed_out = timeout(RULES_TIMEOUT, known).await;
+        self.wait_while(RULES_TIMEOUT, is_pending).await;
+    }
+
+    /// Waits until the API server tells the other nodes which Pod has a new endpoint. The pod starts even if it does not.
+    pub async fn wait_for_claim(&self, id: &EndpointId) {
+        let Some(endpoint) = self.view().pods.get(id) else { return };
+        self.wait_while(CLAIM_TIMEOUT, |view| view.awaits_claim(&endpoint)).await;
     }
 
     /// Allocates a pod's addresses. The host's addresses are fixed.
@@ -218,7 +222,11 @@ impl Kubernetes {
 
     /// Releases a pod's addresses.
     pub fn delete_endpoint(&self, id: &EndpointId) {
-        self.change(|view| view.pods.delete(id));
+        self.change(|view| {
+            view.detached
+                .record(view.pods.get(id).into_iter().flat_map(|endpoint| endpoint.ips), Instant::now());
+            view.pods.delete(id);
+        });
         self.save_pods();
     }
 
@@ -236,6 +244,23 @@ impl Kubernetes {
     /// Problems that make pods unreachable.
     pub fn problems(&self) -> Vec<Problem> {
         self.view().problems()
+    }
+
+    /// The Pods and Nodes that contradict what this node assumes.
+    pub fn findings(&self) -> Vec<Finding> {
+        assumptions::compare(&self.view(), Instant::now())
+    }
+
+    /// The address of this node's Node.
+    pub fn node_address(&self) -> Option<IpAddr> {
+        let view = self.view();
+        view.objects.node(&view.name)?.address
+    }
+
+    /// The names of the Nodes that are not ready.
+    pub fn not_ready_nodes(&self) -> BTreeSet<String> {
+        let view = self.view();
+        view.objects.nodes().filter(|(_, node)| node.is_not_ready).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// Posts an Event while the rules of a local pod do not fit into a list.
@@ -259,6 +284,17 @@ impl Kubernetes {
         if let Err(error) = self.0.pods_file.write(&text) {
             tracing::warn!(file = %self.0.pods_file.path().display(), %error, "cannot save the pod names");
         }
+    }
+
+    /// Waits until the view no longer meets a condition, or for the limit.
+    async fn wait_while(&self, limit: Duration, is_pending: impl Fn(&View) -> bool) {
+        let mut changes = self.changes();
+        let ended = async {
+            while is_pending(&self.view()) {
+                changes.next().await;
+            }
+        };
+        let _timed_out = timeout(limit, ended).await;
     }
 
     fn view(&self) -> MutexGuard<'_, View> {

@@ -13,6 +13,8 @@ use overlay_util::words::quoted;
 use serde::Deserialize;
 
 use super::{
+    claims::{self, Claims},
+    flannel::Flannel,
     objects::{Facts, Kind},
     watch::Watched,
 };
@@ -21,8 +23,6 @@ const VTEP: &str = "overlay/vtep";
 const PORT: &str = "overlay/port";
 const KEY: &str = "overlay/key";
 const KEY_PORT: &str = "overlay/wireguard-port";
-/// flannel sets this on each of its Nodes, and never removes it.
-const FLANNEL: &str = "flannel.alpha.coreos.com/backend-type";
 /// Present if the agent enforces NetworkPolicies.
 const POLICY: &str = "overlay/policy";
 /// Present if the agent encrypts.
@@ -30,7 +30,7 @@ const ENCRYPTED: &str = "overlay/encrypted";
 /// The public address. While any node has one, the others announce `NO_ADDRESS`, which earlier versions do not.
 const PUBLIC_ADDRESS: &str = "overlay/public-address";
 const NO_ADDRESS: &str = "none";
-/// The Node annotations that the agent owns.
+/// The annotations with which the agent announces its node.
 pub(super) const ANNOTATIONS: [&str; 7] = [VTEP, PORT, KEY, KEY_PORT, POLICY, ENCRYPTED, PUBLIC_ADDRESS];
 /// The condition that keeps pods off a node while it is true, and the reason given when clearing it.
 pub(super) const CONDITION: &str = "NetworkUnavailable";
@@ -86,10 +86,11 @@ pub(super) fn nat_annotation<'n>(
     own: Nat,
     mut nodes: impl Iterator<Item = &'n NodeFacts>,
 ) -> Option<(&'static str, String)> {
-    let has_address =
-        |node: &NodeFacts| node.annotations.get(PUBLIC_ADDRESS).is_some_and(|text| text != NO_ADDRESS);
     let public = own.public_address.map(|ip| ip.to_string());
-    Some((PUBLIC_ADDRESS, public.or_else(|| nodes.any(has_address).then(|| NO_ADDRESS.to_owned()))?))
+    Some((
+        PUBLIC_ADDRESS,
+        public.or_else(|| nodes.any(NodeFacts::has_public_address).then(|| NO_ADDRESS.to_owned()))?,
+    ))
 }
 
 pub(super) type NodeObject = Object<Spec, Status>;
@@ -138,16 +139,20 @@ pub(super) struct NodeFacts {
     pub(super) pod_cidr: Result<PodCidr, InvalidPodCidr>,
     /// Our annotations only.
     pub(super) annotations: BTreeMap<&'static str, String>,
-    /// The default VTEP address, used if there is no annotation.
-    address: Option<IpAddr>,
+    /// The addresses of its new pods.
+    pub(super) claims: Claims,
+    /// Its first `InternalIP`, or else `ExternalIP`: the default VTEP address.
+    pub(super) address: Option<IpAddr>,
     /// Its `InternalIP` addresses.
     pub(super) internal_ips: Vec<IpAddr>,
     /// Its `ExternalIP` addresses.
     pub(super) external_ips: Vec<IpAddr>,
     /// Whether we have cleared `CONDITION`.
     pub(super) is_up: bool,
-    /// Whether flannel has ever run on it.
-    pub(super) had_flannel: bool,
+    /// Whether its condition `Ready` is false or unknown.
+    pub(super) is_not_ready: bool,
+    /// Set if flannel has ever run on it.
+    pub(super) flannel: Option<Box<Flannel>>,
     /// Empty if it has none.
     pub(super) zone: String,
     /// Whether it is being deleted, so that load balancers should drain it.
@@ -171,9 +176,12 @@ impl Watched for NodeObject {
         let is_ours = |found: &Condition| {
             found.r#type == CONDITION && found.status == "False" && found.reason == REASON
         };
-        Facts::Node(NodeFacts {
-            pod_cidr: PodCidr::new(&subnets),
-            had_flannel: all.contains_key(FLANNEL),
+        let pod_cidr = PodCidr::new(&subnets);
+        let claims = all.get(claims::ANNOTATION).zip(pod_cidr.as_ref().ok());
+        Facts::Node(Box::new(NodeFacts {
+            claims: claims.map(|(text, cidr)| claims::parse(text, cidr)).unwrap_or_default(),
+            pod_cidr,
+            flannel: Flannel::of(&all).map(Box::new),
             annotations: ANNOTATIONS.into_iter().filter_map(|name| Some((name, all.remove(name)?))).collect(),
             address: address("InternalIP")
                 .or(address("ExternalIP"))
@@ -181,10 +189,14 @@ impl Watched for NodeObject {
             internal_ips: all_of("InternalIP"),
             external_ips: all_of("ExternalIP"),
             is_up: status.conditions.iter().any(is_ours),
+            is_not_ready: status
+                .conditions
+                .iter()
+                .any(|found| found.r#type == "Ready" && found.status != "True"),
             zone: self.metadata.labels.and_then(|mut labels| labels.remove(ZONE_LABEL)).unwrap_or_default(),
             is_leaving: self.metadata.deletion_timestamp.is_some()
                 || taints.iter().flatten().any(|taint| taint.key == TO_BE_DELETED),
-        })
+        }))
     }
 }
 
@@ -199,19 +211,29 @@ impl NodeFacts {
         self.is_announced() && !self.annotations.contains_key(POLICY)
     }
 
+    pub(super) fn has_public_address(&self) -> bool {
+        self.annotations.get(PUBLIC_ADDRESS).is_some_and(|text| text != NO_ADDRESS)
+    }
+
+    /// Its VTEP addresses, or `None` until it has an address.
+    pub(super) fn vteps(&self) -> Result<Option<Vteps>, String> {
+        let Some(text) = self.annotations.get(VTEP) else { return Ok(Vteps::of(self.address)) };
+        let ips: Option<Vec<_>> = text.split(',').map(unicast).collect();
+        ips.and_then(Vteps::of).map(Some).ok_or_else(|| invalid(VTEP, text))
+    }
+
+    /// The addresses from which its host may send.
+    pub(super) fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let flannels = self.flannel.iter().flat_map(|flannel| &flannel.addresses);
+        self.internal_ips.iter().chain(flannels).copied()
+    }
+
     /// The node as a cluster member, or `None` until it has an address. The error explains why it is unreachable.
     pub(super) fn member(&self, name: &str, port: u16) -> Result<Option<Node>, String> {
-        let invalid = |name, text: &str| format!("has the invalid annotation {name}={}", quoted(text));
         if let Some(other) = self.annotations.get(PORT).filter(|text| text.parse() != Ok(port)) {
             return Err(format!("has the VXLAN port {}, not {port}", quoted(other)));
         }
-        let vteps = match self.annotations.get(VTEP) {
-            Some(text) => {
-                let ips: Option<Vec<_>> = text.split(',').map(unicast).collect();
-                Some(ips.and_then(Vteps::of).ok_or_else(|| invalid(VTEP, text))?)
-            }
-            None => Vteps::of(self.address),
-        };
+        let vteps = self.vteps()?;
         let key =
             self.annotations.get(KEY).map(|text| text.parse().map_err(|_| invalid(KEY, text))).transpose()?;
         let port = self.annotations.get(KEY_PORT).and_then(|text| text.parse().ok());
@@ -228,6 +250,10 @@ impl NodeFacts {
         let addresses = self.internal_ips.iter().copied().filter(|ip| !vteps.contains(*ip)).collect();
         Ok(Some(Node { addresses, ..member(name, vteps, key, nat) }))
     }
+}
+
+fn invalid(annotation: &str, text: &str) -> String {
+    format!("has the invalid annotation {annotation}={}", quoted(text))
 }
 
 pub(super) fn member(name: &str, vteps: Vteps, key: Option<NodeKey>, nat: Nat) -> Node {

@@ -7,9 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use overlay_model::cluster::policy::Labels;
+use overlay_model::cluster::{endpoint_name, policy::Labels};
 
 use super::{
+    assumptions::LocalPod,
     node::NodeFacts,
     policy::{PodFacts, PodIndex, PolicyFacts},
     service::ServiceFacts,
@@ -25,6 +26,8 @@ pub(super) enum Kind {
     Policy,
     Pod,
     Namespace,
+    /// The Pods of this node, which are watched without policies too.
+    LocalPod,
 }
 
 impl Kind {
@@ -35,7 +38,7 @@ impl Kind {
             Self::Service => ("", "Service", "services"),
             Self::Slice => ("discovery.k8s.io", "EndpointSlice", "endpointslices"),
             Self::Policy => ("networking.k8s.io", "NetworkPolicy", "networkpolicies"),
-            Self::Pod => ("", "Pod", "pods"),
+            Self::Pod | Self::LocalPod => ("", "Pod", "pods"),
             Self::Namespace => ("", "Namespace", "namespaces"),
         }
     }
@@ -59,6 +62,13 @@ pub(super) struct Key {
     pub(super) name: String,
 }
 
+impl Key {
+    /// The name that the CNI plugin gives to the endpoint of this Pod.
+    pub(super) fn endpoint_name(&self) -> String {
+        endpoint_name(&format!("{}.{}", self.namespace, self.name))
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
@@ -68,12 +78,13 @@ impl fmt::Display for Key {
 /// The relevant fields of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Facts {
-    Node(NodeFacts),
+    Node(Box<NodeFacts>),
     Service(ServiceFacts),
     Slice(SliceFacts),
     Policy(Box<PolicyFacts>),
     Pod(PodFacts),
     Namespace(Arc<Labels>),
+    LocalPod(LocalPod),
     /// A Pod that has finished, or that uses the host's network.
     Ignored,
 }
@@ -97,6 +108,8 @@ pub(super) struct Objects {
     /// The slices of each service.
     slices: BTreeMap<Key, BTreeSet<Key>>,
     pod_index: PodIndex,
+    /// The Nodes that have claims.
+    claimants: BTreeSet<Key>,
     changed: Changed,
 }
 
@@ -144,11 +157,13 @@ impl Objects {
         }
         let service =
             |slice: &SliceFacts| Key { namespace: key.namespace.clone(), name: slice.service.clone() };
-        let known = self.by_kind.entry(kind).or_default();
-        let previous = known.remove(key);
+        let previous = self.by_kind.entry(kind).or_default().remove(key);
         let pods = [&previous, &facts].map(|facts| facts.as_ref().and_then(Facts::pod));
         self.pod_index.update(key, pods);
         self.changed.addresses.extend(pods.into_iter().flatten().flat_map(|pod| &pod.ips));
+        if kind == Kind::Node {
+            self.node_changed(key, [&previous, &facts].map(|facts| facts.as_ref().and_then(Facts::node)));
+        }
         if let Some(Facts::Slice(before)) = previous {
             let mut others = self.slices.remove(&service(&before)).unwrap_or_default();
             others.remove(key);
@@ -159,12 +174,31 @@ impl Objects {
             self.slices.entry(service(slice)).or_default().insert(key.clone());
             self.changed.services.insert(service(slice));
         }
-        known.extend(facts.map(|facts| (key.clone(), facts)));
-        self.changed.nodes |= kind == Kind::Node;
+        self.by_kind.entry(kind).or_default().extend(facts.map(|facts| (key.clone(), facts)));
         self.changed.policies |= kind == Kind::Policy;
         self.changed.namespaces.extend((kind == Kind::Namespace).then(|| key.name.clone()));
         self.changed.services.extend((kind == Kind::Service).then(|| key.clone()));
         true
+    }
+
+    /// Claims change with each new pod, so they do not count as a change of the Nodes, which rebuilds the cluster.
+    fn node_changed(&mut self, key: &Key, [before, after]: [Option<&NodeFacts>; 2]) {
+        let without_claims = |node: &NodeFacts| NodeFacts { claims: BTreeMap::new(), ..node.clone() };
+        self.changed.nodes |= before.zip(after).is_none_or(|(a, b)| without_claims(a) != without_claims(b));
+        if after.is_some_and(|node| !node.claims.is_empty()) {
+            self.claimants.insert(key.clone());
+        } else {
+            self.claimants.remove(key);
+        }
+    }
+
+    /// The Pod of each claimed address. Only the Pod's own node may claim an address for it.
+    pub(super) fn claims(&self) -> BTreeMap<IpAddr, &Key> {
+        let nodes =
+            self.claimants.iter().filter_map(|key| Some((&key.name, self.get(Kind::Node, key)?.node()?)));
+        let claims = nodes.flat_map(|(name, node)| node.claims.iter().map(move |(ip, pod)| (name, *ip, pod)));
+        let own = claims.filter(|(node, _, key)| self.pod(key).is_some_and(|pod| pod.node == **node));
+        own.map(|(_, ip, key)| (ip, key)).collect()
     }
 
     /// The changes since the last call.
@@ -207,6 +241,10 @@ impl Objects {
         from_first.take_while(move |(key, _)| key.namespace == namespace).filter_map(|(_, facts)| facts.pod())
     }
 
+    pub(super) fn local_pods(&self) -> impl Iterator<Item = (&Key, &LocalPod)> {
+        self.all(Kind::LocalPod).filter_map(|(key, facts)| Some((key, facts.local_pod()?)))
+    }
+
     pub(super) fn pod_index(&self) -> &PodIndex {
         &self.pod_index
     }
@@ -245,5 +283,9 @@ impl Facts {
 
     fn pod(&self) -> Option<&PodFacts> {
         if let Self::Pod(pod) = self { Some(pod) } else { None }
+    }
+
+    fn local_pod(&self) -> Option<&LocalPod> {
+        if let Self::LocalPod(pod) = self { Some(pod) } else { None }
     }
 }

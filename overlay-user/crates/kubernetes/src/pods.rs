@@ -105,6 +105,11 @@ impl Pods {
         &self.kept
     }
 
+    /// The pod CIDR; `None` until the pods of a previous agent have been adopted.
+    pub(super) const fn cidr(&self) -> Option<&PodCidr> {
+        self.block.as_ref()
+    }
+
     /// Returns true once if running pods show that `PODS_FILE` was lost.
     pub(super) fn take_file_lost(&mut self) -> bool {
         mem::take(&mut self.is_file_lost)
@@ -188,6 +193,12 @@ impl Pods {
     /// The pods added or deleted since the last call.
     pub(super) fn take_changes(&mut self) -> EndpointChanges {
         mem::take(&mut self.changes)
+    }
+
+    pub(super) fn get(&self, id: &EndpointId) -> Option<Endpoint> {
+        let cidr = self.block.as_ref()?;
+        let number = self.kept.pods.keys().find(|number| cidr.mac(**number) == id.mac())?;
+        Some(self.endpoint(cidr, *number))
     }
 
     pub(super) fn endpoints(&self) -> impl Iterator<Item = Endpoint> {

@@ -20,7 +20,7 @@ use overlay_model::{
 };
 
 pub(super) use self::{
-    pod::{NamespaceObject, PodFacts, PodIndex, PodObject},
+    pod::{NamespaceObject, PodFacts, PodIndex, PodObject, Status as PodStatus},
     state::Stage,
     translate::{PolicyFacts, PolicyObject},
 };
@@ -40,6 +40,8 @@ pub(super) struct Enforced {
     pub(super) pods: BTreeMap<IpAddr, Arc<Pod>>,
     /// This node's pod CIDR at the last update; `None` if changes have been skipped since.
     cidr: Option<PodCidr>,
+    /// The addresses that were claimed at the last update. A claim ends without a change of its Node if its Pod is deleted.
+    claimed: Vec<IpAddr>,
 }
 
 impl Enforced {
@@ -99,7 +101,9 @@ impl Enforced {
             let owner = pod_of(objects, &endpoint);
             owners.extend(endpoint.ips.iter().map(|ip| (*ip, owner.clone())));
         }
-        addresses.extend(owners.keys());
+        let claims = objects.claims();
+        addresses.extend(mem::replace(&mut self.claimed, claims.keys().copied().collect()));
+        addresses.extend(owners.keys().chain(claims.keys()));
         for subnet in cidr.subnets() {
             addresses.extend(self.pods.range(subnet.network()..=subnet.broadcast()).map(|(ip, _)| ip));
         }
@@ -108,7 +112,7 @@ impl Enforced {
             let owner = if cidr.subnets().iter().any(|subnet| subnet.contains(&ip)) {
                 owners.remove(&ip).flatten()
             } else {
-                newest_at(objects, ip).and_then(|key| describe(objects, key))
+                newest_at(objects, ip, claims.get(&ip).copied()).and_then(|key| describe(objects, key))
             };
             if self.pods.get(&ip) != owner.as_ref() {
                 match &owner {
@@ -141,15 +145,15 @@ impl Enforced {
 fn pod_of(objects: &Objects, endpoint: &Endpoint) -> Option<Arc<Pod>> {
     let key = match &endpoint.name {
         Some(name) => objects.pod_index().of_endpoint(name),
-        None => newest_at(objects, *endpoint.ips.first()?),
+        None => newest_at(objects, *endpoint.ips.first()?, None),
     };
     describe(objects, key?)
 }
 
 /// The Pod that has an address now. A terminating Pod's status may still have it after it has been reused.
-fn newest_at(objects: &Objects, ip: IpAddr) -> Option<&Key> {
+fn newest_at<'o>(objects: &'o Objects, ip: IpAddr, claimant: Option<&'o Key>) -> Option<&'o Key> {
     let rank = |key: &&Key| objects.pod(key).map(|pod| (!pod.is_terminating, pod.created.clone()));
-    objects.pod_index().at(ip).iter().max_by_key(rank)
+    objects.pod_index().at(ip).iter().chain(claimant).max_by_key(rank)
 }
 
 /// A pod is unknown until its Namespace arrives: without labels, that would match `NotIn` and `DoesNotExist`.

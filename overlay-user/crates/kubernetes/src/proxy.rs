@@ -25,11 +25,19 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const METRICS_PORT: u16 = 10249;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum KubeProxy {
+pub(super) enum KubeProxy {
     Absent,
     Running,
     /// Its rules still translate, and nothing updates them.
     Stopped,
+}
+
+impl KubeProxy {
+    /// The note on a kube-proxy that has left its rules behind.
+    pub(super) fn note(self) -> Option<Problem> {
+        let code = ProblemCode::KubeProxyStopped;
+        (self == Self::Stopped).then(|| Problem::new(code, code.cause()))
+    }
 }
 
 fn find() -> KubeProxy {
@@ -48,9 +56,8 @@ pub(super) async fn run(engine: Kubernetes, port: Option<u16>) {
     let (mut server, mut is_tuned) = (None::<JoinHandle<()>>, false);
     loop {
         // Closing a netfilter socket waits for any transaction in progress, and kube-proxy's can take seconds.
-        let (found, code) =
-            (spawn_blocking(find).await.unwrap_or(KubeProxy::Absent), ProblemCode::KubeProxyStopped);
-        engine.view().stopped_proxy = (found == KubeProxy::Stopped).then(|| Problem::new(code, code.cause()));
+        let found = spawn_blocking(find).await.unwrap_or(KubeProxy::Absent);
+        engine.view().kube_proxy = Some(found);
         if matches!(found, KubeProxy::Running | KubeProxy::Stopped) {
             if let Some(server) = server.take() {
                 tracing::info!(port, "kube-proxy runs on this node; releasing its health check port");

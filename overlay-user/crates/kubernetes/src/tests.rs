@@ -1,5 +1,7 @@
 //! Feeds API server objects to the view and checks the events that it produces.
 
+mod assumptions;
+mod claims;
 mod migration;
 mod nat;
 mod policies;

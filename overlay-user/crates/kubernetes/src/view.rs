@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::OnceLock,
+    time::Instant,
 };
 
 use overlay_model::{
@@ -19,11 +20,13 @@ use overlay_util::words::list;
 
 use super::{
     Announcement, NETWORK, PodError,
-    migration::DeviceRoute,
+    assumptions::Detached,
+    foreign_device::DeviceRoute,
     node::{self, NodeFacts, Protection},
     objects::{Changed, Key, Kind, Objects},
     pods::Pods,
     policy::{Enforced, Stage},
+    proxy::KubeProxy,
     topology::Location,
 };
 
@@ -38,17 +41,22 @@ pub(super) struct View {
     pub(super) public_address: Option<PublicAddress>,
     pub(super) objects: Objects,
     pub(super) pods: Pods,
+    pub(super) detached: Detached,
     /// The current read error of each kind.
     pub(super) failures: BTreeMap<Kind, String>,
+    /// The kinds whose watch cannot resume, until they have been listed again.
+    pub(super) expired: BTreeSet<Kind>,
     /// The kinds that RBAC has denied since they were last listed.
     pub(super) forbidden: BTreeSet<Kind>,
     enforced: Enforced,
     /// The problem of a local pod that has too many rules.
     pub(super) overflow: Option<Problem>,
-    /// The note on a kube-proxy that has left its rules behind.
-    pub(super) stopped_proxy: Option<Problem>,
+    /// `None` until the first check.
+    pub(super) kube_proxy: Option<KubeProxy>,
     /// Why this node's announcement cannot be written.
     pub(super) announce_error: Option<String>,
+    /// Why the addresses of new pods cannot be claimed.
+    pub(super) claim_error: Option<String>,
     /// The routes that another network plugin may have left in this node's pod CIDR.
     pub(super) foreign_routes: Vec<DeviceRoute>,
     /// The excluded nodes, each with the reason.
@@ -71,11 +79,14 @@ impl View {
             public_address: None,
             objects: Objects::new(name),
             pods,
+            detached: Detached::new(Instant::now()),
             failures: BTreeMap::new(),
+            expired: BTreeSet::new(),
             forbidden: BTreeSet::new(),
             enforced: Enforced::default(),
-            stopped_proxy: None,
+            kube_proxy: None,
             announce_error: None,
+            claim_error: None,
             overflow: None,
             foreign_routes: Vec::new(),
             left_out: Vec::new(),
@@ -170,12 +181,12 @@ impl View {
             let message = format!("the pods of some nodes are unreachable: {}", list(&self.left_out));
             Problem::new(ProblemCode::NodeLeftOut, message)
         });
-        let announce_error =
-            self.announce_error.as_ref().map(|message| Problem::new(ProblemCode::NotAnnounced, message));
+        let announce_error = self.announce_error.as_ref().or(self.claim_error.as_ref());
+        let announce_error = announce_error.map(|message| Problem::new(ProblemCode::NotAnnounced, message));
         left_out
             .into_iter()
             .chain(announce_error)
-            .chain(self.stopped_proxy.clone())
+            .chain(self.kube_proxy.and_then(KubeProxy::note))
             .chain(self.stranded_pods())
             .chain(self.foreign_device())
             .chain(self.invalid_policies())
@@ -206,13 +217,27 @@ impl View {
 
     pub(super) fn clear_failure(&mut self, kind: Kind) {
         self.failures.remove(&kind);
+        self.expired.remove(&kind);
         self.forbidden.remove(&kind);
     }
 
+    /// Whether the objects of a kind follow those of the API server.
+    pub(super) fn is_current(&self, kind: Kind) -> bool {
+        !self.failures.contains_key(&kind) && !self.expired.contains(&kind)
+    }
+
     /// Why the tables may be out of date.
-    fn failure(&self) -> Option<String> {
-        let matters = |kind: Kind| !kind.is_for_policy() || self.stage().enforces();
-        self.failures.iter().find(|(kind, _)| matters(**kind)).map(|(_, message)| message.clone())
+    pub(super) fn failure(&self) -> Option<String> {
+        let matters =
+            |kind: &Kind| *kind != Kind::LocalPod && (!kind.is_for_policy() || self.stage().enforces());
+        let failure =
+            self.failures.iter().find(|(kind, _)| matters(kind)).map(|(_, message)| message.clone());
+        failure.or_else(|| {
+            let kind = self.expired.iter().find(|kind| matters(kind))?;
+            Some(format!(
+                "the API server no longer has the latest changes of {kind}, so the agent lists them again"
+            ))
+        })
     }
 
     /// Whether a cluster can be built. A first one without its policies would remove the previous agent's rules.
@@ -227,8 +252,8 @@ impl View {
                 .failure()
                 .unwrap_or_else(|| "the API server has not sent the cluster yet".to_owned()));
         }
-        if let Some(problem) = self.foreign_device().filter(|_| self.waits_for_foreign_device()) {
-            return Err(format!("{}; {}", problem.message, problem.fix));
+        if let Some(obstacle) = self.obstacle() {
+            return Err(obstacle);
         }
         let name = &self.name;
         let missing =
@@ -276,7 +301,8 @@ impl View {
             }
         }
         self.left_out = left_out;
-        let had_flannel = |node: &Node| self.objects.node(&node.name).is_some_and(|facts| facts.had_flannel);
+        let had_flannel =
+            |node: &Node| self.objects.node(&node.name).is_some_and(|facts| facts.flannel.is_some());
         let migrated = members.iter().filter(|(node, _)| had_flannel(node));
         cidrs.migrated.extend(migrated.flat_map(|(_, cidr)| cidr.subnets()));
         let endpoints = members.iter().map(|(node, cidr)| host(node, cidr)).chain(self.pods.endpoints());
@@ -310,6 +336,7 @@ impl View {
         };
         if self.reaches_through_flannel(facts) {
             cidrs.unmigrated.extend(cidr.subnets());
+            cidrs.unmigrated_hosts.extend(facts.host_addresses());
             return Ok(None);
         }
         if let Some(subnet) =
@@ -318,7 +345,7 @@ impl View {
             return Err(format!("has the podCIDR {subnet}, which covers the underlay"));
         }
         cidrs.add(cidr).map_err(|taken| format!("has a podCIDR that overlaps {taken} of another node"))?;
-        if facts.had_flannel && !facts.is_announced() {
+        if facts.flannel.is_some() && !facts.is_announced() {
             return Err("is still on flannel".to_owned());
         }
         Ok(facts.member(name, self.own.port)?.map(|node| (node, cidr)))

@@ -1,9 +1,9 @@
 //! Posts warning events: on each `NetworkPolicy` that is invalid or not enforced, on each Service that is not served as it
-//! asks, and on this Node while pods are stranded or have too many rules.
+//! asks, on each Pod outside the pod network, and on this Node while pods are stranded or have too many rules.
 
 use std::{
     collections::BTreeSet,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use k8s_openapi::api::core::v1::Event;
@@ -102,7 +102,13 @@ pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let stranded = view.stranded_pods().map(|problem| on_node(view.name.clone(), "PodCIDRChanged", problem));
     let overflow =
         view.overflow.clone().map(|problem| on_node(format!("{}.rules", view.name), "TooManyRules", problem));
-    let mut all: Vec<_> = stranded.into_iter().chain(overflow).collect();
+    let foreign = view.foreign_pods(Instant::now()).map(|(key, pod)| {
+        let object = json!({ "apiVersion": "v1", "kind": "Pod", "namespace": key.namespace, "name": key.name, "uid": pod.uid });
+        let finding = pod.finding(key);
+        let message = format!("{}; {}", finding.message, finding.fix);
+        Warning { id: pod.uid.clone(), namespace: key.namespace.clone(), object, reason: "ForeignPod", message }
+    });
+    let mut all: Vec<_> = stranded.into_iter().chain(overflow).chain(foreign).collect();
     if is_writer {
         all.extend(policies.chain(services));
     }

@@ -3,7 +3,7 @@
 //! This follows client-go's reflector. A watch resumes from the last `resourceVersion` or bookmark after a lost connection or
 //! a 429, and any other error causes a new list. That takes effect only once it is complete, so an outage deletes nothing.
 
-use std::{collections::BTreeMap, fmt::Debug, io, pin::pin, time::Duration};
+use std::{collections::BTreeMap, fmt::Debug, io, mem, pin::pin, time::Duration};
 
 use futures_util::StreamExt as _;
 use kube::{
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     Kubernetes,
+    assumptions::LocalPodObject,
     client::{Backoff, Server, has_status},
     node::NodeObject,
     objects::{Facts, Key, Kind},
@@ -31,6 +32,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A watch that ends sooner is repeated only after a backoff.
 const MIN_WATCH: Duration = Duration::from_secs(1);
+/// A server accepts a watch first, and only then reports that its `resourceVersion` has expired.
+const REJECTION_TIME: Duration = Duration::from_millis(200);
 const PAGE_SIZE: u32 = 500;
 
 /// An object type with only the fields used here. Full objects would take several times as long to decode.
@@ -42,6 +45,11 @@ pub(super) trait Watched:
     const VERSIONS: &[&str] = &["v1"];
     /// A label selector.
     const LABELS: &str = "";
+
+    /// A field selector, for the node with this name.
+    fn fields(_node: &str) -> String {
+        String::new()
+    }
 
     /// The part of the object that the view keeps.
     fn facts(self) -> Facts;
@@ -63,6 +71,7 @@ pub(super) fn spawn_all(tasks: &Tasks, connected: &(Kubernetes, Server)) {
     tasks.spawn_infallible("Nodes", connected, watch::<NodeObject>);
     tasks.spawn_infallible("Services", connected, watch::<ServiceObject>);
     tasks.spawn_infallible("EndpointSlices", connected, watch::<SliceObject>);
+    tasks.spawn_infallible("this node's Pods", connected, watch::<LocalPodObject>);
     tasks.spawn_infallible("NetworkPolicies", connected, watch::<PolicyObject>);
     tasks.spawn_infallible("Pods", connected, watch_for_policies::<PodObject>);
     tasks.spawn_infallible("Namespaces", connected, watch_for_policies::<NamespaceObject>);
@@ -96,16 +105,28 @@ async fn watch_for_policies<W: Watched>((engine, server): (Kubernetes, Server)) 
 struct Watch {
     engine: Kubernetes,
     server: Server,
+    /// The name of this node.
+    node: String,
+    /// Whether the last watch has ended with 410 Gone.
+    has_expired: bool,
     backoff: Backoff,
 }
 
 impl Watch {
     fn new(engine: &Kubernetes, server: &Server) -> Self {
-        Self { engine: engine.clone(), server: server.clone(), backoff: Backoff::new() }
+        let node = engine.view().name.clone();
+        Self {
+            engine: engine.clone(),
+            server: server.clone(),
+            node,
+            has_expired: false,
+            backoff: Backoff::new(),
+        }
     }
 
     async fn run<W: Watched>(mut self) {
         loop {
+            let began = Instant::now();
             // An upgraded server may serve another API version.
             for (index, version) in W::VERSIONS.iter().enumerate() {
                 let api = W::api(&self.server, version);
@@ -119,13 +140,19 @@ impl Watch {
                 }
                 break;
             }
-            self.backoff.wait().await;
+            // The server responds again, so the backoff of its outage is over. But a list that expires at once is not repeated at once.
+            if mem::take(&mut self.has_expired) && began.elapsed() >= MIN_WATCH {
+                self.backoff = Backoff::new();
+            } else {
+                self.backoff.wait().await;
+            }
         }
     }
 
     /// Replaces the view's objects with a list, and returns its `resourceVersion`.
     async fn replace<W: Watched>(&self, api: &Api<W>) -> kube::Result<String> {
-        let mut listing = pin!(list(api));
+        let fields = W::fields(&self.node);
+        let mut listing = pin!(list(api, &fields));
         let (objects, revision) = if let Ok(listed) = timeout(RESPONSE_TIMEOUT, &mut listing).await {
             listed?
         } else {
@@ -134,7 +161,10 @@ impl Watch {
             }
             listing.await?
         };
-        self.engine.change(|view| view.objects.replace(W::KIND, objects));
+        self.engine.change(|view| {
+            view.objects.replace(W::KIND, objects);
+            view.expired.remove(&W::KIND);
+        });
         Ok(revision)
     }
 
@@ -147,8 +177,14 @@ impl Watch {
             match ended {
                 Ok(()) if !was_short => self.backoff = Backoff::new(),
                 Ok(()) => self.backoff.wait().await,
-                // The `resourceVersion` has expired, which is no failure.
-                Err(error) if has_status(&error, 410) => return,
+                Err(error) if has_status(&error, 410) => {
+                    self.has_expired = true;
+                    // New pods wait for a list, but fail after a failure.
+                    return self.engine.change(|view| {
+                        view.failures.remove(&W::KIND);
+                        view.expired.insert(W::KIND);
+                    });
+                }
                 Err(error) => {
                     self.fail("watch", W::KIND, &error);
                     if matches!(error, kube::Error::Api(_) | kube::Error::SerdeError(_))
@@ -164,11 +200,15 @@ impl Watch {
 
     /// Applies the events of one watch, until its connection ends.
     async fn watch<W: Watched>(&mut self, api: &Api<W>, revision: &mut String) -> kube::Result<()> {
-        let params = WatchParams::default().labels(W::LABELS).timeout(WATCH_SECONDS);
+        let params =
+            WatchParams::default().labels(W::LABELS).fields(&W::fields(&self.node)).timeout(WATCH_SECONDS);
         let started = timeout(RESPONSE_TIMEOUT, api.watch(&params, revision)).await;
-        let mut events = pin!(started.map_err(|_| timed_out())??);
+        let mut events = pin!(started.map_err(|_| timed_out())??.peekable());
         if self.engine.view().failures.contains_key(&W::KIND) {
-            self.engine.change(|view| view.clear_failure(W::KIND));
+            let first = timeout(REJECTION_TIME, events.as_mut().peek()).await;
+            if !matches!(first, Ok(Some(Ok(WatchEvent::Error(_)) | Err(_)))) {
+                self.engine.change(|view| view.clear_failure(W::KIND));
+            }
         }
         while let Ok(Some(event)) = timeout(IDLE_TIMEOUT, events.next()).await {
             let (object, exists) = match event {
@@ -203,9 +243,9 @@ impl Watch {
 }
 
 /// All objects of a kind, and their `resourceVersion`.
-async fn list<W: Watched>(api: &Api<W>) -> kube::Result<(BTreeMap<Key, Facts>, String)> {
+async fn list<W: Watched>(api: &Api<W>, fields: &str) -> kube::Result<(BTreeMap<Key, Facts>, String)> {
     let (mut params, mut objects) =
-        (ListParams::default().labels(W::LABELS).limit(PAGE_SIZE), BTreeMap::new());
+        (ListParams::default().labels(W::LABELS).fields(fields).limit(PAGE_SIZE), BTreeMap::new());
     loop {
         let page = api.list(&params).await?;
         objects.extend(page.items.into_iter().map(|object| (object.key(), object.facts())));

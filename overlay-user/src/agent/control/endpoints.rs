@@ -75,6 +75,8 @@ impl Handle {
         let result = self.attach(&id, add, fds).await;
         if result.is_err() && is_new {
             engine.release_endpoint(&id).await;
+        } else if let EndpointSource::Local(allocator) = engine.endpoint_source() {
+            allocator.wait_announced(&id).await;
         }
         result.map(|()| id)
     }

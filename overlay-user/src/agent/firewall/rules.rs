@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use overlay_host::firewall::{ForwardRules, Interface, RestrictedPort, Rules};
 use overlay_model::{
-    cluster::{Cluster, EndpointId, FrontendKind, Network, NodeFrontend, NodePort, Protocol, ServiceId},
+    cluster::{
+        Cluster, EndpointId, FrontendKind, Network, NodeFrontend, NodePort, PodCidrs, Protocol, ServiceId,
+    },
     config::KEY_PORT,
     tables::state::State,
 };
@@ -40,11 +42,7 @@ impl Firewall {
                 published: state.is_published(id.network()),
                 routed_clients: self.config.routed_clients && state.is_published(id.network()),
                 pods,
-                unmigrated_pods: cluster
-                    .pod_cidrs
-                    .get(id.network())
-                    .map(|cidrs| IpNet::aggregate(&cidrs.unmigrated))
-                    .unwrap_or_default(),
+                unmigrated_pods: cluster.pod_cidrs.get(id.network()).map(unmigrated).unwrap_or_default(),
                 host_backends: if pods { state.host_backends() } else { Vec::new() },
                 closed_bridges: bridges.into_iter().flatten().cloned().collect(),
                 deny_exemptions: state.deny_exemptions(id.network()),
@@ -114,4 +112,10 @@ impl Firewall {
         let tcp = [self.vxlan_port, KEY_PORT].into_iter().chain(self.metrics_port);
         self.ports.reserved().chain(tcp.map(|port| NodePort { port, protocol: Protocol::Tcp })).collect()
     }
+}
+
+/// See `Interface::unmigrated_pods`.
+fn unmigrated(cidrs: &PodCidrs) -> Vec<IpNet> {
+    let hosts = cidrs.unmigrated_hosts.iter().copied().map(IpNet::from);
+    IpNet::aggregate(&cidrs.unmigrated).into_iter().chain(hosts).collect()
 }

@@ -137,7 +137,12 @@ impl UnderlayManager {
         let Some(underlay) = state.underlay() else { return };
         // No peer replies to a node that has left.
         let has_left = health.problem(ProblemCode::NodeLeft).is_some();
-        let targets = if has_left { BTreeMap::new() } else { targets(underlay, state, engine).await };
+        let mut targets = if has_left { BTreeMap::new() } else { targets(underlay, state, engine).await };
+        // The host of such a node may be off, which is no fault of the path.
+        let not_ready = engine.not_ready_nodes();
+        let excused = targets.extract_if(.., |_, node| not_ready.contains(&node.name));
+        let silent = excused.filter(|(vtep, _)| self.probes.status(*vtep).is_blocked);
+        self.down_nodes = silent.map(|(_, node)| node.name).collect();
         health.update(ProblemCode::ChecksumOffload, self.checksum_problem(&targets));
         health.update(ProblemCode::PacketLoss, self.loss_problem(&targets));
         health.update(ProblemCode::InputBlocked, self.input_problem(&targets));
@@ -153,7 +158,9 @@ impl UnderlayManager {
             blocked.extend(self.check_silent_nodes(underlay, &targets));
         }
         let across_nat = state.nat_peers(underlay.vteps).filter(|node| {
-            nat::is_blocked(underlay, state, &self.probes, node) && state.needs_unencrypted_path(node)
+            nat::is_blocked(underlay, state, &self.probes, node)
+                && state.needs_unencrypted_path(node)
+                && !not_ready.contains(&node.name)
         });
         blocked.extend(across_nat.map(|node| {
             (state.probed_address(node).unwrap_or_else(|| node.vteps.first()), node.name.as_str())

@@ -38,7 +38,9 @@ impl VtepTracker {
     pub(super) fn resume(saved: Saved, config: &Config) -> Option<Self> {
         let node = &config.node;
         let is_named = node.underlay.as_ref() == Some(&saved.device) && config.cluster.engine != Engine::File;
-        (node.vtep_is_detected || is_named).then(|| Self {
+        // Under Kubernetes, a detected address is that of the Node.
+        let is_detected = node.vtep_is_detected && config.cluster.engine != Engine::Kubernetes;
+        (is_detected || is_named).then(|| Self {
             saved,
             follows_device: node.vtep_is_detected,
             prefers_ipv4: node.vteps.is_none_or(|vteps| vteps.first().is_ipv4()),

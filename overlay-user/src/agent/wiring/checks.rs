@@ -29,6 +29,7 @@ impl Part for Checks {
     }
 
     async fn sync(&self, agent: &mut Agent) {
+        agent.encryption.not_ready_nodes = agent.engine.not_ready_nodes();
         agent.underlay.check_paths(&agent.state, &*agent.engine, &mut agent.health).await;
         agent.record_nodes().await;
     }

@@ -4,13 +4,14 @@ use std::{net::IpAddr, time::Duration};
 
 use overlay_api::{
     server::{ApiError, ApiResult},
-    types::{self, Counts, Health, NodeInfo, Program, SourceStatus, Status, StatusNode},
+    types::{self, Counts, Health, NodeInfo, NodeState, Program, SourceStatus, Status, StatusNode},
 };
 use overlay_bpf::{ABI_VERSION, Bpf};
 use overlay_model::{
     paths::state::losses,
-    problem::{ExtendedCode, Problem, ProblemCode, Setup, Severity},
+    problem::{ExtendedCode, Finding, Problem, ProblemCode, Setup, Severity},
 };
+use overlay_util::words::list;
 
 use super::Agent;
 use crate::{
@@ -29,12 +30,11 @@ fn as_problem(report: &types::Problem) -> Option<Problem> {
 
 /// Gives each message a code and the code's remedy.
 fn extended(code: ExtendedCode, messages: Vec<String>) -> impl Iterator<Item = types::Problem> {
-    messages.into_iter().map(move |message| types::Problem {
-        code: code.as_str().into(),
-        alias: None,
-        message,
-        fix: code.remedy().into(),
-    })
+    messages.into_iter().map(move |message| reported(Finding::new(code, message)))
+}
+
+fn reported(Finding { code, message, fix, .. }: Finding) -> types::Problem {
+    types::Problem { code: code.as_str().into(), alias: None, message, fix }
 }
 
 impl Agent {
@@ -47,6 +47,7 @@ impl Agent {
         self.check_usage(connections);
         self.check_gateways();
         let (notes, problems) = self.findings();
+        let problems = self.with_findings(problems);
         let state = &self.state;
         let (underlay, error, cluster) = (state.underlay(), state.source_error(), state.cluster());
         let own_notes = report::subnet_notes(state)
@@ -72,7 +73,7 @@ impl Agent {
                 underlay: Some(self.underlay.device_name().to_owned()),
                 mtu: state.inner_mtu(),
             },
-            problems: problems.into_iter().map(Into::into).collect(),
+            problems,
             notes: self
                 .health
                 .notes()
@@ -83,6 +84,7 @@ impl Agent {
                 .chain(extended(ExtendedCode::AmbiguousBackend, report::ambiguous_backends(state)))
                 .chain(extended(ExtendedCode::FlowsEvicted, Vec::from_iter(self.recent_evictions())))
                 .chain(extended(ExtendedCode::StaleAddress, self.stale_addresses()))
+                .chain(extended(ExtendedCode::NodeDown, Vec::from_iter(self.down_nodes())))
                 .collect(),
             programs: programs
                 .into_iter()
@@ -120,7 +122,7 @@ impl Agent {
 
     /// The status in one line, for the service manager.
     pub(in crate::agent) fn status_line(&self) -> String {
-        match self.problems().as_slice() {
+        match self.with_findings(self.problems()).as_slice() {
             [] => format!("healthy, {} endpoints attached", self.reconciler.installed().ports.len()),
             [only] => format!("degraded: {}", only.message),
             [first, more @ ..] => {
@@ -131,6 +133,16 @@ impl Agent {
 
     fn problems(&self) -> Vec<Problem> {
         self.findings().1
+    }
+
+    /// Adds the engine's findings to the problems that have a released code.
+    fn with_findings(&self, problems: Vec<Problem>) -> Vec<types::Problem> {
+        problems.into_iter().map(Into::into).chain(self.engine.findings().into_iter().map(reported)).collect()
+    }
+
+    fn down_nodes(&self) -> Option<String> {
+        let names = &self.underlay.down_nodes;
+        (!names.is_empty()).then(|| format!("these nodes are down: {}", list(names)))
     }
 
     /// The notes and the problems that the parts have recorded.
@@ -186,6 +198,10 @@ impl Agent {
     pub(in crate::agent) async fn ping_problem(&self, vtep: IpAddr, name: &str) -> Problem {
         let state = &self.state;
         let node = state.cluster().and_then(|cluster| cluster.nodes.get(name));
+        if self.engine.not_ready_nodes().contains(name) {
+            let message = format!("no reply from {vtep} ({name}), whose Node is not ready");
+            return Problem::new(ProblemCode::PathBlocked, message).with_fix(ExtendedCode::NodeDown.remedy());
+        }
         match node.zip(state.underlay()) {
             Some((node, underlay)) if state.alias(underlay.vteps, node) == Some(vtep) => {
                 self.encryption.blocked_problem(&[node], state.active_round(), state)
@@ -197,6 +213,11 @@ impl Agent {
     /// The nodes of the cluster, merged with the engine's members.
     pub(in crate::agent) fn nodes(&self, members: &[Member]) -> Vec<NodeInfo> {
         let translated = self.reconciler.datapath.translated_paths().unwrap_or_default();
-        report::nodes(&self.state, members, self.underlay.probes(), &translated, &self.health)
+        let mut nodes =
+            report::nodes(&self.state, members, self.underlay.probes(), &translated, &self.health);
+        for node in nodes.iter_mut().filter(|node| self.underlay.down_nodes.contains(&node.name)) {
+            node.state = NodeState::Dead;
+        }
+        nodes
     }
 }

@@ -71,6 +71,9 @@ impl Part for Keys {
 impl Agent {
     /// Reads the underlay into the state, and ensures the devices on top of it.
     pub(super) async fn read_underlay(&mut self) {
+        if let Some(vtep) = self.engine.assigned_vtep() {
+            self.underlay.follow(vtep, &*self.host).await;
+        }
         let mut found = match self.underlay.read(&self.state, &mut *self.host).await {
             Ok(found) => found,
             Err(error) => {

@@ -10,6 +10,7 @@ use overlay_api::types::{
     EndpointInfo, Flow, FlowVerdict, NodeState, Problem, Retransmitted, Status, TraceReport, TraceStart,
     TracedPacket,
 };
+use overlay_common::DropReason;
 use overlay_host::firewall::OWN_DEVICES;
 use overlay_model::problem::ProblemCode;
 use overlay_util::words::{list, quoted};
@@ -216,6 +217,10 @@ fn dropped(flow: &Flow, client: IpAddr, to: &str) -> Problem {
     let (node, code) = (&flow.node, flow.reason.as_deref().unwrap_or_default());
     let (message, remedy) = if flow.policy.is_some() {
         drops::of_policy(flow, &client.to_string(), flow.destination.name.as_deref().unwrap_or(to), None)
+    } else if code == DropReason::NotPublished.name() {
+        let remedy = "connect to a published port; or, to admit the clients that a node routes, as from a VPN, set \
+                      firewall.routed_clients = true on every node, and restrict those clients in FORWARD";
+        (drops::describe(node, code), remedy.to_owned())
     } else {
         let message = drops::describe(node, code);
         (message, "see `overlay publish list`, and `overlay service show` for that port's service".to_owned())

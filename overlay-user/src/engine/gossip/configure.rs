@@ -54,7 +54,8 @@ pub(crate) fn load_config(
             known.push(seed);
         }
     }
-    if config.node.vtep_is_detected && config.node.vteps.is_none() {
+    if config.cluster.engine == Engine::Gossip && config.node.vtep_is_detected && config.node.vteps.is_none()
+    {
         config.node.vteps = Some(own_address(known)?.into());
     }
     if let Some(token) = &token {

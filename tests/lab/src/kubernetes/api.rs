@@ -110,7 +110,7 @@ impl ApiServer {
         self.store.disturb(fault);
     }
 
-    /// The number of requests for a kind so far.
+    /// The number of requests for a kind so far, except those that select by a field, such as a Pod's node.
     pub fn requests(&self, kind: &str) -> usize {
         self.store.requests(kind)
     }
@@ -131,7 +131,7 @@ fn handle(store: &Store, stream: &TcpStream) -> Result<()> {
     else {
         return respond(stream, Err(404));
     };
-    if let Err(code) = store.admit(&request.method, kind) {
+    if let Err(code) = store.admit(&request, kind) {
         return respond(stream, Err(code));
     }
     let response = match (request.method.as_str(), &request.name) {

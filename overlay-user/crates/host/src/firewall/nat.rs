@@ -147,8 +147,10 @@ fn egress(iface: &Interface, translate: impl Fn(Rule) -> Vec<Rule>) -> Vec<Rule>
             .oifname_not(&iface.device)
             .in_subnet(End::Source, *subnet);
         let translated = translate(out.clone());
-        // Pods see each other's addresses.
-        let pods = iface.unmigrated_pods.iter().filter(|to| to.addr().is_ipv4() == subnet.addr().is_ipv4());
+        // Pods see each other's addresses, but a host would route its reply to a pod through another device.
+        let pods = iface.unmigrated_pods.iter().filter(|to| {
+            to.addr().is_ipv4() == subnet.addr().is_ipv4() && to.prefix_len() < to.max_prefix_len()
+        });
         pods.map(move |to| out.clone().in_subnet(End::Destination, *to).accept()).chain(translated)
     });
     rules.collect()

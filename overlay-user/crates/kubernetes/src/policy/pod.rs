@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use arcstr::ArcStr;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{NotUsed, Object};
-use overlay_model::cluster::{Protocol, endpoint_name, policy::Labels};
+use overlay_model::cluster::{Protocol, policy::Labels};
 use serde::Deserialize;
 
 use super::translate::protocol;
@@ -56,6 +56,21 @@ pub(crate) struct Status {
     pod_ips: Option<Vec<PodIp>>,
 }
 
+impl Status {
+    /// A finished pod's status keeps an address that may be another pod's by now.
+    pub(crate) fn is_finished(&self) -> bool {
+        matches!(self.phase.as_str(), "Succeeded" | "Failed")
+    }
+
+    pub(crate) fn ips(&self) -> Vec<IpAddr> {
+        let texts = self.pod_ips.iter().flatten().map(|entry| &entry.ip).chain(&self.pod_ip);
+        let mut ips: Vec<_> = texts.filter_map(|text| unicast(text)).collect();
+        ips.sort_unstable();
+        ips.dedup();
+        ips
+    }
+}
+
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct PodIp {
@@ -65,7 +80,7 @@ struct PodIp {
 /// The relevant fields of a Pod in the pod network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PodFacts {
-    node: String,
+    pub(crate) node: String,
     /// The addresses in its status.
     pub(crate) ips: Vec<IpAddr>,
     pub(super) created: Option<Time>,
@@ -79,14 +94,9 @@ impl Watched for PodObject {
 
     fn facts(self) -> Facts {
         let (spec, status) = (self.spec.unwrap_or_default(), self.status.unwrap_or_default());
-        // A finished pod's status keeps an address that may be another pod's by now.
-        if spec.host_network || matches!(status.phase.as_str(), "Succeeded" | "Failed") {
+        if spec.host_network || status.is_finished() {
             return Facts::Ignored;
         }
-        let texts = status.pod_ips.into_iter().flatten().map(|entry| entry.ip).chain(status.pod_ip);
-        let mut ips: Vec<_> = texts.filter_map(|text| unicast(&text)).collect();
-        ips.sort_unstable();
-        ips.dedup();
         let is_sidecar = |container: &Container| container.restart_policy.as_deref() == Some("Always");
         let sidecars = spec.init_containers.into_iter().flatten().filter(is_sidecar);
         let containers = spec.containers.into_iter().flatten().chain(sidecars);
@@ -96,7 +106,7 @@ impl Watched for PodObject {
         };
         Facts::Pod(PodFacts {
             node: spec.node_name,
-            ips,
+            ips: status.ips(),
             created: self.metadata.creation_timestamp,
             is_terminating: self.metadata.deletion_timestamp.is_some(),
             labels: labels(self.metadata.labels.unwrap_or_default()),
@@ -140,9 +150,7 @@ impl PodIndex {
         }
         let [was_local, is_local] = [before, after].map(|pod| pod.is_some_and(|pod| pod.node == self.node));
         if was_local != is_local {
-            // As the CNI plugin names it.
-            let name = endpoint_name(&format!("{}.{}", key.namespace, key.name));
-            set_listed(&mut self.by_endpoint, name, key, is_local);
+            set_listed(&mut self.by_endpoint, key.endpoint_name(), key, is_local);
         }
     }
 
@@ -156,7 +164,7 @@ impl PodIndex {
     }
 
     /// The local Pod with an endpoint's name. Long names are hashed, so two Pods may share one; then it is neither.
-    pub(super) fn of_endpoint(&self, name: &str) -> Option<&Key> {
+    pub(crate) fn of_endpoint(&self, name: &str) -> Option<&Key> {
         if let [only] = &self.by_endpoint.get(name)?[..] { Some(only) } else { None }
     }
 }

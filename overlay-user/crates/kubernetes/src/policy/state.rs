@@ -66,7 +66,7 @@ impl View {
         if let Some((_, failure)) = self.failures.iter().find(|(kind, _)| kind.is_for_policy()) {
             return Err(PodError::PoliciesUnreadable(failure.clone()));
         }
-        if stage == Stage::Listing {
+        if stage == Stage::Listing || self.expired.iter().any(|kind| kind.is_for_policy()) {
             return Err(PodError::PoliciesPending);
         }
         // A terminating Pod gets no new sandbox, so it is an earlier one with the same name.

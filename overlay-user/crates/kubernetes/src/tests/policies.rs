@@ -14,8 +14,8 @@ use super::*;
 use crate::policy::{NamespaceObject, PodObject, Stage};
 
 /// A view that enforces, with the cluster that its events add up to.
-struct Node {
-    view: View,
+pub(super) struct Node {
+    pub(super) view: View,
     cluster: Option<Cluster>,
 }
 
@@ -27,7 +27,7 @@ impl Node {
         Self { view, cluster: None }
     }
 
-    fn with_policy() -> Self {
+    pub(super) fn with_policy() -> Self {
         let mut this = Self::starting(no_pods());
         this.list(&[Kind::Policy, Kind::Pod, Kind::Namespace]);
         put::<NamespaceObject>(&mut this.view, json!({ "metadata": { "name": "shop" } }));
@@ -36,13 +36,13 @@ impl Node {
         this
     }
 
-    fn list(&mut self, kinds: &[Kind]) {
+    pub(super) fn list(&mut self, kinds: &[Kind]) {
         for kind in kinds {
             self.view.objects.replace(*kind, [].into());
         }
     }
 
-    fn sync(&mut self) -> Option<&Cluster> {
+    pub(super) fn sync(&mut self) -> Option<&Cluster> {
         fn apply<K: Ord, V>(map: &mut BTreeMap<K, V>, changes: BTreeMap<K, Option<V>>) {
             for (key, value) in changes {
                 map.remove(&key);
@@ -65,12 +65,12 @@ impl Node {
     }
 
     /// The label `app` of the pod that has an address.
-    fn owner(&mut self, ip: &str) -> Option<String> {
+    pub(super) fn owner(&mut self, ip: &str) -> Option<String> {
         let ip: IpAddr = ip.parse().expect("an address");
         self.sync()?.pods.get(&ip).map(|pod| pod.labels["app"].to_string())
     }
 
-    fn add(&mut self, name: &str) -> Result<EndpointId, PodError> {
+    pub(super) fn add(&mut self, name: &str) -> Result<EndpointId, PodError> {
         self.view.add_endpoint(&EndpointRequest { name: Some(name.to_owned()), ..EndpointRequest::default() })
     }
 
@@ -83,7 +83,7 @@ fn policy(spec: Value) -> Value {
     json!({ "metadata": { "namespace": "shop", "name": "p", "uid": "1" }, "spec": spec })
 }
 
-fn pod(name: &str, node: &str, ip: Option<&str>) -> Value {
+pub(super) fn pod(name: &str, node: &str, ip: Option<&str>) -> Value {
     json!({
         "metadata": { "namespace": "shop", "name": name, "labels": { "app": name }, "creationTimestamp": "2026-01-02T00:00:00Z" },
         "spec": { "nodeName": node },

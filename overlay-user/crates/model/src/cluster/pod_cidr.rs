@@ -120,6 +120,8 @@ pub struct PodCidrs {
     all: BTreeMap<IpNet, (MacAddr, u16)>,
     /// Those of the nodes that have not migrated yet. They are outside the network, and the host routes them.
     pub unmigrated: Vec<IpNet>,
+    /// The addresses of those nodes. Without a tunnel, as with flannel's `host-gw`, their hosts send from these.
+    pub unmigrated_hosts: BTreeSet<IpAddr>,
     /// Those whose host has had their first address, on flannel's device. Its connections keep that source.
     pub migrated: BTreeSet<IpNet>,
 }
@@ -131,6 +133,7 @@ impl PodCidrs {
             own: own.clone(),
             all: BTreeMap::new(),
             unmigrated: Vec::new(),
+            unmigrated_hosts: BTreeSet::new(),
             migrated: BTreeSet::new(),
         };
         cidrs.put(own);

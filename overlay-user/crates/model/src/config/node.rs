@@ -37,7 +37,7 @@ pub struct NodeSection {
     pub underlay: Option<String>,
     /// The VTEP's addresses, whose device is the underlay device.
     pub vteps: Option<Vteps>,
-    /// Whether the VTEP addresses were auto-detected from the route to the cluster, and so may change.
+    /// Whether the VTEP addresses come from the route to the cluster or from the Kubernetes Node, and so may change.
     pub vtep_is_detected: bool,
     /// The address that a 1:1 NAT translates to the VTEP address.
     pub public_address: Option<PublicAddress>,
@@ -115,11 +115,11 @@ pub(super) fn read(
     engine: Engine,
     is_addition: bool,
 ) -> Result<NodeSection, DocumentError> {
-    let detects_vtep = is_addition && engine == Engine::Gossip;
+    let detects_vtep = is_addition && engine == Engine::Gossip || engine == Engine::Kubernetes;
     let table = root.table("node")?;
     match &table {
         Some(node) => node.deny_unknown_keys(&KEYS)?,
-        None if downward.ip.is_some() || detects_vtep => {}
+        None if detects_vtep => {}
         None => {
             return Err(root.error(
                 "the table [node] is missing; add [node] with underlay = \"eth0\" or vtep = \"10.88.0.1\"",
@@ -148,11 +148,10 @@ pub(super) fn read(
         (Some(_), Some(vtep)) => {
             return Err(vtep.error("node.underlay is also set, and each implies the other; remove one"));
         }
-        (None, None) if detects_vtep => None,
-        (None, None) if downward.ip.is_none() => {
+        (None, None) if detects_vtep => Vteps::of(downward.ip),
+        (None, None) => {
             return Err(error("underlay is missing; add underlay = \"eth0\" or vtep = \"10.88.0.1\""));
         }
-        (None, None) => Vteps::of(downward.ip),
         (None, Some(vtep)) => Some(read_vteps(&vtep)?),
         (Some(_), None) => None,
     };
@@ -161,7 +160,7 @@ pub(super) fn read(
     Ok(NodeSection {
         name,
         named_by_host: get("name").is_none(),
-        vtep_is_detected: underlay.is_none() && vteps.is_none(),
+        vtep_is_detected: underlay.is_none() && get("vtep").is_none(),
         underlay,
         vteps,
         public_address: get("public_address").map(|value| read_public(&value, vteps, engine)).transpose()?,

@@ -274,8 +274,8 @@ problem_codes! {
         "the host's routes to pods or Services cannot be added or deleted",
         "delete the routes that another network plugin left; see `ip route`";
     ForeignDevice, "foreign_device", Degraded,
-        "a device of another network plugin, such as cni0, has a route in this node's pod CIDR, so no pod starts",
-        "delete that plugin's pods, then the device";
+        "the host has a route in this node's pod CIDR, such as that of another network plugin's cni0, so no pod starts",
+        "delete that plugin's pods, then its device; if the route leads to a LAN or a VPN, choose another cluster CIDR";
     PodCidrChanged, "pod_cidr_changed", Degraded,
         "the Node has another pod CIDR than when some of its pods started, so they have no network",
         "delete those pods, so that they are created again";
@@ -358,4 +358,21 @@ problem_codes! {
     StaleAddress, "stale_address", Note,
         "in the last 5 minutes, a client on this node has kept sending to an unused address, such as the former address of a container",
         "restart or reload the client, so that it resolves the name again; to prevent this, give the container a fixed address or a service";
+
+    // Kubernetes.
+    ForeignPod, "foreign_pod", Degraded,
+        "a Pod of this node runs outside the pod network, usually because another network plugin has started it; other nodes do not reach it, and no NetworkPolicy protects it",
+        "replace the Pod";
+    NodeAddressShared, "node_address_shared", Degraded,
+        "another ready Node has the same address as this one",
+        "give each kubelet its own address with --node-ip, or delete a Node that no longer exists";
+    PodCidrOverlap, "pod_cidr_overlap", Degraded,
+        "a pod CIDR contains the address of a Node",
+        "give kube-controller-manager a --cluster-cidr outside the hosts' networks, and register the Nodes again";
+    FlannelEncrypts, "flannel_encrypts", Degraded,
+        "flannel's backend encrypts, and a migration would make the traffic between the moved nodes plaintext; no further node moves",
+        "to accept plaintext until the migration has ended, set cluster.kubernetes.encrypted = false (Helm: kubernetes.encrypted); or else remove flannel first, and install with encrypted = true";
+    NodeDown, "node_down", Note,
+        "a Node is not ready and does not reply to probes",
+        "start that host, or delete its Node; if the host is running, check its kubelet and its network";
 }

@@ -16,6 +16,7 @@ pub(super) struct Request {
     pub(super) resource: String,
     pub(super) name: Option<String>,
     pub(super) selector: Selector,
+    pub(super) has_field_selector: bool,
     pub(super) is_watch: bool,
     /// The `resourceVersion`, or 0.
     pub(super) revision: usize,
@@ -53,6 +54,7 @@ impl Request {
             resource: segments.first().copied().unwrap_or_default().to_owned(),
             name: segments.get(1).map(|name| (*name).to_owned()),
             selector: Selector::new(&labels, &parameter("fieldSelector")),
+            has_field_selector: !parameter("fieldSelector").is_empty(),
             is_watch: parameter("watch") == "true",
             revision: parameter("resourceVersion").parse().unwrap_or(0),
             limit: parameter("limit").parse().ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),

@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::WatchFault;
+use super::{WatchFault, request::Request};
 
 #[derive(Debug, Default)]
 pub(super) struct Store {
@@ -28,7 +28,7 @@ struct State {
     fault: Option<(WatchFault, usize)>,
     /// The HTTP status with which all requests for a kind fail.
     failures: BTreeMap<String, u16>,
-    /// The number of requests for each kind.
+    /// The number of requests without a field selector for each kind.
     requests: BTreeMap<String, usize>,
 }
 
@@ -102,10 +102,10 @@ impl Store {
     }
 
     /// Counts a request, and returns the status with which it fails.
-    pub(super) fn admit(&self, method: &str, kind: &str) -> Result<(), u16> {
+    pub(super) fn admit(&self, request: &Request, kind: &str) -> Result<(), u16> {
         let mut state = self.lock();
-        *state.requests.entry(kind.to_owned()).or_default() += 1;
-        let refusal = (state.is_read_only && method != "GET").then_some(503);
+        *state.requests.entry(kind.to_owned()).or_default() += usize::from(!request.has_field_selector);
+        let refusal = (state.is_read_only && request.method != "GET").then_some(503);
         state.failures.get(kind).copied().or(refusal).map_or(Ok(()), Err)
     }
 
