@@ -109,12 +109,15 @@ pub(super) fn find(path: &Path, evidence: &Evidence) -> Problem {
     if let Some(cause) = kernel::foreign_dnat(&evidence.kernel.packets).filter(|_| path.is_published) {
         return cause;
     }
+    let guess = without_trace(path, evidence);
+    if let Some(cause) = routes::no_host_access(path).filter(|_| guess.code != REACHED) {
+        return cause;
+    }
     if let Some(cause) =
         kernel::behind_own_drop(&evidence.kernel.packets).or_else(|| outside::ambiguous(path, evidence))
     {
         return cause;
     }
-    let guess = without_trace(path, evidence);
     let certain =
         [REACHED, STALLED, LARGE_PACKETS_LOST, "duplicate_address", ProblemCode::ChecksumOffload.as_str()];
     if certain.contains(&guess.code.as_str()) || evidence.dropped().is_some() {

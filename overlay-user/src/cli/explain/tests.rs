@@ -88,3 +88,16 @@ fn a_neighbour_table_is_not_blamed_while_a_node_is_declared_dead() {
     };
     assert_eq!([code(true), code(false)], ["node_dead", "unknown_mac"]);
 }
+
+#[test]
+fn a_host_without_access_to_other_nodes_gets_the_command_that_grants_it() {
+    let cause = |name: &str, has_access| {
+        let mut path = path("db").expect("a path");
+        (path.from.name, path.network.host) = (Some(name.into()), has_access);
+        find(&path, &Evidence::default())
+    };
+    assert!(cause("host-h1", false).fix.contains("`overlay network update blue --host`"));
+    for other in [cause("host-h1", true), cause("web", false)] {
+        assert_ne!(other.code, "no_host_access");
+    }
+}

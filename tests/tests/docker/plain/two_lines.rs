@@ -28,6 +28,7 @@ fn two_lines_make_a_project_span_hosts() -> Result<()> {
             ("dual_stack", dual_stack),
             ("missing_dns", missing_dns),
             ("subnet", subnet),
+            ("one_interface", one_interface),
             ("placement", placement),
             ("outages", outages),
         ],
@@ -140,6 +141,15 @@ fn subnet(site: &ComposeLab) -> Result<()> {
     site.sh(0, "docker compose down; docker compose -p staging up -d --no-deps web")?;
     ensure!(site.sh(0, "docker exec staging-web-1 getent hosts db").is_err(), "staging resolves production");
     Ok(())
+}
+
+/// With `publish`, a network that has a subnet gives a container one interface, as a bridge does.
+fn one_interface(site: &ComposeLab) -> Result<()> {
+    let keys = "ipam: { driver: overlay-ebpf, config: [{ subnet: 172.22.1.0/24 }] }, driver_opts: { publish: 'true' }";
+    let db = up(site, &two_line_example().replace("ipam: { driver: overlay-ebpf }", keys))?;
+    until("the port is open", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
+    gives(site, &format!("{LOOKUP} db"), &db)?;
+    site.prints(0, "docker exec shop-web-1 busybox ip route", "default via 172.22.1.1 dev eth0")
 }
 
 /// The manual's override also leaves out services that have replicas, or that share a network namespace.

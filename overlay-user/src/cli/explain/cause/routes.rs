@@ -1,6 +1,7 @@
 //! The causes in the routes of the client.
 
 use overlay_api::types::TracedPacket;
+use overlay_model::cluster::host_name;
 
 use super::{Evidence, Path, Problem, contains, label};
 use crate::cli::container::name;
@@ -52,5 +53,19 @@ pub(super) fn other_interface(path: &Path, evidence: &Evidence) -> Option<Proble
             label(&path.network)
         );
         Problem::new("source_firewall", message, format!("unless that is intended, route {} through {own} in {from}", path.address))
+    })
+}
+
+/// The cause if a host probes a container on another node, and the network gives hosts no access.
+pub(super) fn no_host_access(path: &Path) -> Option<Problem> {
+    let (node, network) = (&path.from.node, &path.network);
+    let is_host = path.from.name.as_deref() == Some(&host_name(node));
+    let is_remote = path.service.is_none() && !path.servers.is_empty() && !path.has_server_on(node);
+    (is_host && is_remote && !network.host).then(|| {
+        Problem::new(
+            "no_host_access",
+            format!("node {node} reaches only its own containers in network {}", label(network)),
+            format!("connect to a published port, or run `overlay network update {} --host`", network.name),
+        )
     })
 }
