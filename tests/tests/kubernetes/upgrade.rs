@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::{cluster::Shared, faults::under_load};
 
-const IMAGE: &str = "localhost/overlay:earlier";
+const IMAGE: &str = "localhost/overlay:0.4.0";
 const HELM: &str = "helm upgrade --install overlay -n kube-system --set kubernetes.enforce_policies=true";
 
 pub(crate) fn from_latest_release() -> Result<()> {
@@ -27,7 +27,7 @@ pub(crate) fn from_latest_release() -> Result<()> {
         node.sh("ctr -n k8s.io images import /run/earlier.tar && rm /run/earlier.tar")?;
     }
     lab.sh(&format!("git archive {} deploy/helm | tar -x -C /run", Release::LATEST.commit()))?;
-    let cluster = shared.installed_by(&format!("{HELM} /run/deploy/helm/overlay --set image.tag=earlier"))?;
+    let cluster = shared.installed_by(&format!("{HELM} /run/deploy/helm/overlay --set image.tag=0.4.0"))?;
     let policy = json!({ "metadata": { "name": "all" }, "spec": { "podSelector": {}, "ingress": [{}] } });
     lab.create("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy)?;
 
@@ -38,6 +38,9 @@ pub(crate) fn from_latest_release() -> Result<()> {
         until("a connection", SLOW, || Ok(inside(&cluster.clients[1].netns, || TcpStream::connect(to))??))?;
     let mut server = listener.accept()?.0;
     under_load(&cluster, "upgrade", 30085, || {
+        // Values that pin the image keep working with today's chart.
+        lab.sh(&format!("{HELM} deploy/helm/overlay --set image.tag=0.4.0"))?;
+        lab.rolled_out()?;
         lab.sh(&format!("{HELM} deploy/helm/overlay"))?;
         lab.rolled_out()
     })?;

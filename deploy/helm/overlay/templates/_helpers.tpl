@@ -94,6 +94,16 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
+{{/* An image before 0.5.0 needs NODE_IP. The kubelet cannot set that variable while the Node has no address. */}}
+{{- define "overlay.nodeEnv" -}}
+- name: NODE_NAME
+  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+{{- if regexMatch `^v?0\.[0-4]\.` (.Values.image.tag | default "") }}
+- name: NODE_IP
+  valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+{{- end }}
+{{- end }}
+
 {{/* Fields common to the unprivileged containers. The caller appends the capabilities to add. */}}
 {{- define "overlay.container" -}}
 {{ include "overlay.image" . }}

@@ -71,8 +71,7 @@ spec:
               add: [BPF, DAC_OVERRIDE, NET_ADMIN, PERFMON]
           {{- if include "overlay.migrating" . }}
           env:
-            - name: NODE_NAME
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- include "overlay.nodeEnv" . | nindent 12 }}
           {{- end }}
           volumeMounts:
             {{- if include "overlay.migrating" . }}
@@ -120,8 +119,7 @@ spec:
               # NET_BIND_SERVICE reserves host ports below 1024. The others load programs and create devices.
               add: [BPF, NET_ADMIN, NET_BIND_SERVICE, PERFMON]
           env:
-            - name: NODE_NAME
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- include "overlay.nodeEnv" . | nindent 12 }}
             # An unprivileged container cannot write to its own /sys and /proc/sys.
             - {name: OVERLAY_PIN_DIR, value: /host/sys/fs/bpf/overlay}
             - {name: OVERLAY_SYSCTL_DIR, value: /host/proc/sys/net}

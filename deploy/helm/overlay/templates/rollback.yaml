@@ -37,8 +37,7 @@ spec:
           {{- include "overlay.container" . | nindent 10 }}
               add: [BPF, DAC_OVERRIDE, NET_ADMIN]
           env:
-            - name: NODE_NAME
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- include "overlay.nodeEnv" . | nindent 12 }}
             - {name: OVERLAY_PIN_DIR, value: /host/sys/fs/bpf/overlay}
             - {name: OVERLAY_SYSCTL_DIR, value: /host/proc/sys/net}
           # The agent may still listen on this port, but has no such path.
