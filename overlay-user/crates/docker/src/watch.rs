@@ -101,6 +101,10 @@ impl Job for ListHost {
             }
             view.add(container);
         }
+        // If the engine has exited meanwhile, this listing would hide the containers of its next boot.
+        if driver.snapshot.host_events.current().is_none() {
+            return Ok(Next::OnChange);
+        }
         let is_complete = driver.read(|content| {
             content.endpoints.keys().filter_map(|id| view.containers.get(id)).all(|it| it.settings.is_some())
         });

@@ -170,6 +170,24 @@ fn the_containers_of_a_booting_engine_are_identified() -> Result<()> {
 }
 
 #[test]
+fn a_listing_that_ends_after_the_engines_exit_is_discarded() -> Result<()> {
+    let (moment, slow) = (Duration::from_millis(30), Duration::from_secs(2));
+    let steps = vec![
+        Step::CreateNetwork(0),
+        Step::Run("web", Flags { restarts: true, has_port: true, ..Flags::default() }),
+        Step::Container("web", Action::Toggle(1)),
+        Step::Wait(moment),
+        Step::Latency(slow),
+        Step::Run("db", Flags::default()),
+        Step::Wait(Duration::from_secs(3)),
+        Step::Latency(Duration::ZERO),
+        Step::Wait(moment),
+        Step::RestartEngine,
+    ];
+    check(Scope::Cluster, steps, None)
+}
+
+#[test]
 fn a_vip_lasts_as_long_as_its_tasks() -> Result<()> {
     let before = Spec { networks: [0, 1].into(), has_vip: true, ..Spec::default() };
     for after in [Spec { networks: [0].into(), ..before.clone() }, Spec { has_vip: false, ..before.clone() }]
