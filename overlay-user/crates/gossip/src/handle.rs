@@ -123,7 +123,7 @@ impl Gossip {
         Ok(gossip)
     }
 
-    async fn until_stopped(self, work: impl Future<Output = ()>) {
+    pub(super) async fn until_stopped(self, work: impl Future<Output = ()>) {
         let mut stopped = self.stopped.subscribe();
         tokio::select! {
             () = work => {}
@@ -215,17 +215,6 @@ impl Gossip {
     /// Deletes a network that has no endpoints.
     pub async fn delete_network(&self, name: &str) -> Result<(), MembershipError> {
         self.change_with_retry(|machine| machine.delete_network(name)).await
-    }
-
-    /// Ends this node's hold of a network, which may delete it.
-    pub async fn release_network(&self, name: &str) -> Result<(), MembershipError> {
-        if !self.change(|machine| Ok(machine.release_network(name))).await? {
-            return Ok(());
-        }
-        match self.delete_network(name).await {
-            Err(MembershipError::NetworkInUse { .. }) => Ok(()),
-            result => result,
-        }
     }
 
     /// Creates a service, waiting if its VIP must be leased first.

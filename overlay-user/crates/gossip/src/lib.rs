@@ -20,6 +20,7 @@ mod options;
 mod pace;
 mod probe;
 mod query;
+mod release;
 mod retry;
 mod source;
 mod store;

@@ -33,6 +33,7 @@ fn two_lines_make_a_project_span_hosts() -> Result<()> {
             ("subnet", subnet),
             ("one_interface", one_interface),
             ("placement", placement),
+            ("removal", removal),
             ("outages", outages),
         ],
     )
@@ -112,6 +113,21 @@ fn projects(site: &ComposeLab) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Each host removes the network before it has learned of the other host's removal.
+fn removal(site: &ComposeLab) -> Result<()> {
+    up(site, &two_line_example().replace("overlay.allow-from", "unused"))?;
+    let on_both = |script| {
+        map_parallel(&[0, 1], 2, |host| site.sh(*host, script)).into_iter().collect::<Result<Vec<_>>>()
+    };
+    on_both("docker compose rm -sf")?;
+    gives(site, "overlay network list", "shop")?;
+    let gossip = |action| format!("iptables {action} INPUT -i eth0 -p udp -j DROP");
+    let script =
+        format!("{}; sleep 0.3; docker network rm shop_default; sleep 0.3; {}", gossip("-I"), gossip("-D"));
+    on_both(&script)?;
+    site.prints(0, "overlay network list -q | grep -c shop || true", "0")
 }
 
 fn egress_policy(site: &ComposeLab) -> Result<()> {

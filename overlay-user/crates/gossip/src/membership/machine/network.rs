@@ -13,7 +13,7 @@ use overlay_model::cluster::error::MembershipError;
 use super::Machine;
 use crate::membership::{
     endpoints::delete_orphaned_host_endpoints,
-    record::{Definition, HoldRecord, Key, NetworkRecord, Record},
+    record::{Definition, HoldRecord, Key, NetworkRecord, Record, Stamp},
     resolve, vni,
 };
 
@@ -193,11 +193,22 @@ impl Machine {
     /// Ends this node's hold. Returns whether the network may be deleted: no other engine uses it, and no operator has
     /// created or configured it.
     pub fn release_network(&mut self, name: &str) -> bool {
-        let (key, is_as_created) = (Key::Hold(name.to_owned()), self.is_as_created(name));
+        self.end_hold(name).is_some_and(|created| self.is_unused(name, &created))
+    }
+
+    /// Ends this node's hold. Returns the stamp of the definition if an engine has created the network with it.
+    pub(crate) fn end_hold(&mut self, name: &str) -> Option<Stamp> {
+        let latest = resolve::latest_network(self.local.known(), name).map(|record| record.stamp.clone());
+        let (key, created) = (Key::Hold(name.to_owned()), latest.filter(|_| self.is_as_created(name)));
         if self.local.publishes(&key) {
             self.local.publish(key, None);
         }
-        is_as_created
+        created
+    }
+
+    /// Whether a network still has the definition with this stamp, no hold, and no object of an operator.
+    pub(crate) fn is_unused(&self, name: &str, created: &Stamp) -> bool {
+        resolve::latest_network(self.local.known(), name).is_some_and(|latest| latest.stamp == *created)
             && self.holds(name).next().is_none()
             && resolve::of_network(self.local.known(), name).next().is_none()
             && self.local.services().all(|(id, service)| id.network() != name || service.managed)

@@ -230,6 +230,22 @@ fn the_last_engine_deletes_only_a_network_that_no_operator_has_touched() {
 }
 
 #[test]
+fn engines_that_release_a_network_at_once_find_it_unused_unless_it_has_changed() {
+    let (mut one, mut two) = two(blue());
+    one.hold_network("blue", true).expect("held");
+    sync(&mut one, &mut two);
+    two.hold_network("blue", false).expect("held");
+    sync(&mut one, &mut two);
+    let [created, _] = [&mut one, &mut two].map(|node| node.end_hold("blue").expect("an engine's network"));
+    assert!(!one.is_unused("blue", &created), "the release of the other engine is under way");
+    sync(&mut one, &mut two);
+    assert!(one.is_unused("blue", &created));
+    two.update_network("blue", Definition { encrypted: true, ..blue() }).expect("changed");
+    sync(&mut one, &mut two);
+    assert!(!one.is_unused("blue", &created));
+}
+
+#[test]
 fn earlier_versions_read_an_open_name_as_a_selector_that_they_know() {
     for (version, on_wire) in [("0.4.0", r#""for":" EndpoinT:db""#), ("0.3.0", r#""for":"ServicE:db""#)] {
         let earlier = NodeRecord { enforces_policy: true, version: version.to_owned(), ..node(2) };
