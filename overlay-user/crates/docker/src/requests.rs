@@ -12,7 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use overlay_api::types::{EndpointInfo, NetworkInfo};
-use overlay_model::problem::{Problem, ProblemCode};
+use overlay_model::{
+    cluster::prefixes_overlap,
+    problem::{Problem, ProblemCode},
+};
 use overlay_util::words::quoted;
 use serde_json::Value;
 
@@ -148,8 +151,7 @@ impl Reviewed<'_> {
     /// Docker chooses its bridge's subnet without a look at the networks of other IPAM drivers.
     fn overlaps_gateway_bridge(&self, spec: &NetworkSpec, stored: &Network) -> Option<Problem> {
         let bridge = self.view.networks.values().find(|it| it.name == GATEWAY_BRIDGE)?;
-        let overlaps =
-            |subnet: &&IpNet| stored.subnets().any(|own| own.contains(*subnet) || subnet.contains(&own));
+        let overlaps = |subnet: &&IpNet| stored.subnets().any(|own| prefixes_overlap(own, **subnet));
         let subnet =
             bridge.subnets.iter().find(overlaps).filter(|_| !(stored.create.egress || stored.internal))?;
         let message = format!(

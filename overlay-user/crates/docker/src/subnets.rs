@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use ipnet::{IpNet, Ipv4Net};
 use overlay_api::types::AddressPool;
 use overlay_common::hash::fnv1a;
+use overlay_model::cluster::prefixes_overlap;
 
 pub use self::request::request_subnet;
 
@@ -27,8 +28,7 @@ const PREFERRED_SUBNETS: usize = 256;
 /// The error message includes the remedy.
 pub fn free_subnet(name: &str, pools: &[AddressPool], taken: &[IpNet]) -> Result<IpNet, &'static str> {
     let hash = fnv1a(name.bytes()) as u32 as usize;
-    let is_free =
-        |subnet: &IpNet| !taken.iter().any(|other| other.contains(subnet) || subnet.contains(other));
+    let is_free = |subnet: &IpNet| !taken.iter().any(|other| prefixes_overlap(*other, *subnet));
     let configured: Vec<IpNet> = pools
         .iter()
         .filter_map(|pool| Some(subnets_of(pool.base.parse().ok()?, pool.size)))

@@ -48,7 +48,7 @@ mod used_addresses;
 mod vteps;
 
 pub use self::{
-    address::{check_prefix, not_unicast, parse_allowed_ip},
+    address::{check_prefix, not_unicast, parse_allowed_ip, prefixes_overlap},
     endpoint::{MAX_IPS, MAX_LABELS, derived_mac},
     endpoint_name::endpoint_name,
     host::host_name,
@@ -281,7 +281,7 @@ impl Network {
 
     /// The first subnet that overlaps a prefix.
     pub fn overlapping(&self, prefix: &IpNet) -> Option<&IpNet> {
-        self.subnets.iter().find(|subnet| subnet.contains(prefix) || prefix.contains(*subnet))
+        self.subnets.iter().find(|subnet| prefixes_overlap(**subnet, *prefix))
     }
 
     /// The gateway's MAC address, which is the same on every node; `None` without a gateway.

@@ -3,7 +3,10 @@
 
 use ipnet::IpNet;
 use overlay_api::server::{ApiError, ApiResult};
-use overlay_model::{cluster::Network, tables::state::State};
+use overlay_model::{
+    cluster::{Network, prefixes_overlap},
+    tables::state::State,
+};
 use overlay_util::words::quoted;
 
 use super::Endpoints;
@@ -79,9 +82,7 @@ impl Endpoints {
             }
         }
         let mut lans = state.underlay().into_iter().flat_map(|underlay| &underlay.lans);
-        if let Some(lan) =
-            lans.find(|lan| subnets.iter().any(|subnet| subnet.contains(*lan) || lan.contains(subnet)))
-        {
+        if let Some(lan) = lans.find(|lan| subnets.iter().any(|subnet| prefixes_overlap(*subnet, **lan))) {
             return refused(format!("it overlaps {lan}, this host's own network"));
         }
         if let Some(conflict) = overlapping_route(subnets, host)? {

@@ -10,7 +10,11 @@ use overlay_host::{
     firewall::OWN_DEVICES,
     netlink::{device_name, foreign_routes::ForeignRoute},
 };
-use overlay_model::{cluster::Network, problem::ProblemCode, tables::state::State};
+use overlay_model::{
+    cluster::{Network, prefixes_overlap},
+    problem::ProblemCode,
+    tables::state::State,
+};
 use overlay_util::words::{list, quoted};
 
 use super::UnderlayManager;
@@ -24,8 +28,7 @@ fn is_summary(route: &ForeignRoute) -> bool {
 /// Describes the first route that overlaps one of these subnets.
 fn overlapping(routes: &[ForeignRoute], subnets: &[IpNet]) -> Option<String> {
     routes.iter().filter(|route| !is_summary(route)).find_map(|route| {
-        let subnet =
-            subnets.iter().find(|subnet| subnet.contains(&route.to) || route.to.contains(*subnet))?;
+        let subnet = subnets.iter().find(|subnet| prefixes_overlap(**subnet, route.to))?;
         let device = route.device.and_then(device_name);
         if device.as_ref().is_some_and(|name| name.starts_with(OWN_DEVICES)) {
             return None;

@@ -13,6 +13,7 @@ use ipnet::IpNet;
 use overlay_api::types::{NetworkInfo, NewNetwork};
 use overlay_common::Vni;
 use overlay_gossip::membership::free_vni;
+use overlay_model::cluster::prefixes_overlap;
 use overlay_util::words::quoted;
 
 use super::{
@@ -78,8 +79,7 @@ impl<A: AgentApi> Driver<A> {
         for pending in self.read(|content| content.pending_deletes.clone()) {
             let PendingDelete::Network(name) = pending else { continue };
             let Some(old) = self.find_network(&name).await? else { continue };
-            let overlaps =
-                |new: IpNet| parsed(&old.subnets).any(|old| old.contains(&new) || new.contains(&old));
+            let overlaps = |new: IpNet| parsed(&old.subnets).any(|old| prefixes_overlap(old, new));
             if create.vni == Some(old.vni) || create.egress && parsed(&create.subnets).any(overlaps) {
                 return Err(DriverError::Unavailable(format!(
                     "the removed network {} still has containers, and the same VNI or subnet; wait until they have stopped",

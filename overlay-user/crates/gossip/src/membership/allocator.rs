@@ -11,7 +11,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_model::cluster::{EndpointRequest, Network, error::MembershipError};
+use overlay_model::cluster::{EndpointRequest, Network, error::MembershipError, prefixes_overlap};
 
 use self::freed::Freed;
 pub(super) use self::report::check;
@@ -233,10 +233,8 @@ fn own_blocks(local: &LocalState, network: &str, subnets: &[IpNet]) -> Vec<IpNet
     };
     let own = local.own().filter_map(|(key, _)| key.block());
     let own = own.filter(|(entry, _)| *entry == network).map(|(_, block)| block);
-    own.filter(|block| {
-        subnets.iter().any(|subnet| subnet.contains(block) || block.contains(subnet)) && holds(block)
-    })
-    .collect()
+    own.filter(|block| subnets.iter().any(|subnet| prefixes_overlap(*subnet, *block)) && holds(block))
+        .collect()
 }
 
 /// The parts of a block that other nodes have borrowed.

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_model::{
-    cluster::NodePort,
+    cluster::{NodePort, prefixes_overlap},
     problem::{Problem, ProblemCode},
 };
 
@@ -185,7 +185,7 @@ impl Subnets<'_> {
     }
 
     fn of_prefix(&self, prefix: IpNet, is_destination: bool) -> Option<Selected> {
-        if self.ours.iter().any(|ours| prefix.contains(ours) || ours.contains(&prefix)) {
+        if self.ours.iter().any(|ours| prefixes_overlap(prefix, *ours)) {
             return Some(Selected::Ours);
         }
         if let Some((_, bridge)) = self.bridges.iter().find(|(subnet, _)| subnet.contains(&prefix)) {

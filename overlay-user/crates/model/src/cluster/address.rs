@@ -1,4 +1,4 @@
-//! Parsers for the IP addresses, prefixes and MAC addresses in cluster.toml.
+//! Parsers and checks for IP addresses, prefixes and MAC addresses.
 
 use std::net::IpAddr;
 
@@ -8,6 +8,11 @@ use overlay_util::{
     document::{DocumentError, Value},
     words::quoted,
 };
+
+/// Whether two prefixes have an address in common.
+pub fn prefixes_overlap(one: IpNet, other: IpNet) -> bool {
+    one.contains(&other) || other.contains(&one)
+}
 
 /// Parses an IP address.
 pub(super) fn ip(value: &Value<'_>) -> Result<IpAddr, DocumentError> {

@@ -153,7 +153,7 @@ fn read_subnets(value: &Value<'_>) -> Result<Vec<IpNet>, DocumentError> {
         if let Some(kind) = address::not_unicast(subnet.network()) {
             return Err(item.error(&format!("{} is {kind} address; choose another subnet", subnet.network())));
         }
-        if let Some(other) = subnets.iter().find(|other| other.contains(&subnet) || subnet.contains(*other)) {
+        if let Some(other) = subnets.iter().find(|other| address::prefixes_overlap(**other, subnet)) {
             return Err(item.error(&format!("{subnet} overlaps {other} of the same network; remove one")));
         }
         subnets.push(subnet);

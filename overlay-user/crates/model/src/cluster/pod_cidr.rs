@@ -155,7 +155,7 @@ impl PodCidrs {
 
     fn overlapping(&self, subnet: IpNet) -> Option<IpNet> {
         let (last, _) = self.all.range(..=IpNet::from(subnet.broadcast())).next_back()?;
-        (last.contains(&subnet) || subnet.contains(last)).then_some(*last)
+        super::prefixes_overlap(*last, subnet).then_some(*last)
     }
 
     /// This node's pod CIDR.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use overlay_common::Vni;
 pub(crate) use overlay_model::cluster::error::MAX_PREFIXES;
-use overlay_model::cluster::{Network, Routing, check_name, not_unicast};
+use overlay_model::cluster::{Network, Routing, check_name, not_unicast, prefixes_overlap};
 use serde::{Deserialize, Serialize};
 
 use super::{history::History, stamp::Stamp};
@@ -178,12 +178,11 @@ fn are_subnets(prefixes: &[IpNet]) -> bool {
             && prefix.trunc() == *prefix
             && [prefix.network(), prefix.broadcast()].into_iter().all(|ip| not_unicast(ip).is_none())
     };
-    let overlap = |one: &IpNet, other: &IpNet| one.contains(other) || other.contains(one);
     prefixes.iter().all(is_subnet)
         && prefixes
             .iter()
             .enumerate()
-            .all(|(index, one)| !prefixes[..index].iter().any(|other| overlap(one, other)))
+            .all(|(index, one)| !prefixes[..index].iter().any(|other| prefixes_overlap(*one, *other)))
 }
 
 #[cfg(test)]
