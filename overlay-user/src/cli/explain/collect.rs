@@ -81,10 +81,8 @@ pub(super) async fn evidence(agents: &Agents, directory: &Directory, path: &Path
             evidence.client.frames.next_hop.as_ref().and_then(|mac| directory.detour(path, mac));
         examine_server(agents, path, &mut evidence).await?;
         evidence.labels = labels(agents, directory, &evidence).await?;
-        if evidence.dropped().is_some() {
-            let Status { source, .. } = agents.of(&path.from.node).get("/v1/status").await?;
-            evidence.setup = Setup::of(&source.engine, source.is_plugin);
-        }
+        let Status { source, .. } = agents.of(&path.from.node).get("/v1/status").await?;
+        evidence.setup = Setup::of(&source.engine, source.is_plugin);
     }
     Ok(evidence)
 }

@@ -32,7 +32,7 @@ pub(super) struct Evidence {
     pub(super) problems: Vec<Problem>,
     /// The labels whose policy has dropped the probe.
     pub(super) labels: Option<Labels>,
-    /// How the client's node is configured, if the probe was dropped.
+    /// How the client's node is configured, if the probe got no reply.
     pub(super) setup: Setup,
     /// What the kernels have seen of a repeated probe.
     pub(super) kernel: TraceReport,

@@ -5,6 +5,7 @@ use overlay_api::{
     types::{Flow, FlowVerdict},
 };
 use overlay_host::traffic::Probe;
+use overlay_model::problem::Setup;
 use serde_json::{from_value, json};
 
 use super::{
@@ -100,4 +101,8 @@ fn a_host_without_access_to_other_nodes_gets_the_command_that_grants_it() {
     for other in [cause("host-h1", true), cause("web", false)] {
         assert_ne!(other.code, "no_host_access");
     }
+    let mut path = path("db").expect("a path");
+    path.from.name = Some("host-h1".into());
+    let in_swarm = find(&path, &Evidence { setup: Setup::Swarm, ..Evidence::default() });
+    assert!(in_swarm.code == "no_host_access" && !in_swarm.fix.contains("--host"), "{}", in_swarm.fix);
 }

@@ -1,8 +1,10 @@
 //! The causes in the routes of the client.
 
 use overlay_api::types::TracedPacket;
-use overlay_model::cluster::host_name;
-use overlay_model::problem::Cause;
+use overlay_model::{
+    cluster::host_name,
+    problem::{Cause, Setup},
+};
 
 use super::{Evidence, Path, Problem, contains, label};
 use crate::cli::container::name;
@@ -60,7 +62,7 @@ pub(super) fn other_interface(path: &Path, evidence: &Evidence) -> Option<Proble
 }
 
 /// The cause if a host probes a container on another node, and the network gives hosts no access.
-pub(super) fn no_host_access(path: &Path) -> Option<Problem> {
+pub(super) fn no_host_access(path: &Path, setup: Setup) -> Option<Problem> {
     let (node, network) = (&path.from.node, &path.network);
     let is_host = path.from.name.as_deref() == Some(&host_name(node));
     let is_remote = path.service.is_none() && !path.servers.is_empty() && !path.has_server_on(node);
@@ -68,7 +70,14 @@ pub(super) fn no_host_access(path: &Path) -> Option<Problem> {
         Problem::of(
             Cause::NoHostAccess,
             format!("node {node} reaches only its own containers in network {}", label(network)),
-            format!("connect to a published port, or run `overlay network update {} --host`", network.name),
+            if setup == Setup::Swarm {
+                "publish the port, and connect to the published port".to_owned()
+            } else {
+                format!(
+                    "connect to a published port, or run `overlay network update {} --host`",
+                    network.name
+                )
+            },
         )
     })
 }
