@@ -84,7 +84,7 @@ drop_reasons! {
     DnsFlood = 48, "dns_flood", "a DNS packet to the gateway from a container that has too many unanswered";
     HostPort = 49, "host_port", "a packet from a container to a port of its own host that `egress.allow` does not list";
     NotPublished = 50, "not_published", "a connection through the host to a container's port that is not published for this client";
-    NotForwarded = 51, "not_forwarded", "a packet that the host does not forward: its network has no egress, conntrack considers it invalid, or it is between other devices while forwarding is on only for `--publish`";
+    NotForwarded = 51, "not_forwarded", "a packet that the host does not forward: its network has no egress, its source address is outside that network, conntrack considers it invalid, or it is between other devices while forwarding is on only for `--publish`";
     PolicyBypass = 52, "policy_bypass", "a connection through a host's port or Docker's routing mesh that would bypass a policy";
 }
 

@@ -163,9 +163,13 @@ impl Firewall {
         self.monitor
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
         self.monitor.excuse(|traffic| rules.is_some_and(|rules| is_intended(traffic, rules, &*self.kernel)));
-        let nodes = rules.map(|rules| self.kernel.unmasqueraded_nodes(rules, underlay, &other_nodes(state)));
         let blocked = self.monitor.problem(firewall::other_firewalls);
-        health.update(ProblemCode::EgressBlocked, blocked.into_iter().chain(nodes.into_iter().flatten()));
+        let nat = rules.map(|rules| self.kernel.check_nat_rules(rules, underlay, &other_nodes(state)));
+        let found = [Vec::from_iter(blocked), self.kernel.ignored_rules(), nat.unwrap_or_default()].concat();
+        for code in [ProblemCode::EgressBlocked, ProblemCode::RestrictionIgnored, ProblemCode::OptionIgnored]
+        {
+            health.update(code, found.iter().filter(|problem| problem.code == code).cloned());
+        }
         if let Ok(mut missed) = self.kernel.missed_connections(rules.unwrap_or(&Rules::default())) {
             // The counter also has the clients that a proxy has served.
             let mut everywhere =
@@ -174,10 +178,6 @@ impl Firewall {
                 missed.at_ipv6_loopback = 0;
             }
             self.missed.report(missed, health);
-        }
-        let ignored = self.kernel.ignored_rules(rules);
-        for code in [ProblemCode::RestrictionIgnored, ProblemCode::OptionIgnored] {
-            health.update(code, ignored.iter().filter(|problem| problem.code == code).cloned());
         }
     }
 

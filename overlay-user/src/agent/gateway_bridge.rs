@@ -19,6 +19,7 @@ use overlay_host::{
 };
 use overlay_model::{
     cluster::{Endpoint, EndpointId, NodePort},
+    problem::{Problem, ProblemCode},
     tables::state::State,
 };
 use overlay_util::words::quoted;
@@ -44,6 +45,8 @@ pub(super) struct GatewayBridge {
     containers: BTreeMap<PathBuf, Option<Container>>,
     /// The published ports that are not installed yet. Docker may create the namespace and the bridge later.
     pending: BTreeMap<EndpointId, BTreeSet<NodePort>>,
+    /// Why the published ports of a container could not be installed.
+    failures: BTreeMap<EndpointId, String>,
     pub(super) ipv6_note: Option<String>,
 }
 
@@ -62,6 +65,7 @@ impl GatewayBridge {
         self.ipv6_note = ipv6::note(state, host).await;
         self.containers.retain(|path, _| sandboxes.contains_key(path));
         self.pending.retain(|id, _| bindings.get(id).is_some());
+        self.failures.retain(|id, _| bindings.get(id).is_some());
         sandboxes.retain(|path, sandbox| {
             let is_due = !self.containers.contains_key(path)
                 || endpoints(sandbox).any(|id| self.pending.contains_key(&id));
@@ -73,9 +77,12 @@ impl GatewayBridge {
         }
         let Some(bridge) = bridge_address(host).await else { return };
         for (path, sandbox) in sandboxes.into_iter().take(MAX_NEW_CONTAINERS) {
-            let ports = endpoints(&sandbox).filter_map(|id| self.pending.remove(&id)).flatten().collect();
+            let pending: BTreeMap<_, _> =
+                endpoints(&sandbox).filter_map(|id| self.pending.remove_entry(&id)).collect();
+            let ports = pending.values().flatten().copied().collect();
             if let Err(error) = self.install(&path, &sandbox, bridge, &ports, state).await {
                 tracing::warn!(path = %path.display(), %error, "cannot install the tables in a container");
+                self.failures.extend(pending.into_keys().map(|id| (id, error.to_string())));
             }
         }
     }
@@ -98,6 +105,18 @@ impl GatewayBridge {
             container.ports.install(bridge, ports, &addresses)?;
         }
         Ok(())
+    }
+
+    /// The containers whose published ports are not redirected to `eth0`.
+    pub(super) fn port_notes(&self, state: &State) -> impl Iterator<Item = Problem> {
+        self.failures.iter().filter_map(|(id, error)| {
+            let message = format!(
+                "the published ports of {} reach no server that listens only on eth0: cannot install an nftables table in the container: {error}",
+                container_name(id, state)?
+            );
+            let fix = "load the kernel module nft_socket, and restart the container; or create its network again with `driver_opts: { publish: \"true\" }`";
+            Some(Problem::new(ProblemCode::PortLimited, message).with_fix(fix))
+        })
     }
 
     /// A VPN server masquerades on `eth0`, so no reply returns to its clients.
@@ -133,8 +152,7 @@ impl GatewayBridge {
             if !watched.observe(count, Instant::now(), LIFETIME) || count == 0 {
                 return None;
             }
-            let name = state.cluster()?.endpoints.get(&container.endpoint)?.name.clone();
-            Some(quoted(&name.unwrap_or_else(|| container.endpoint.to_string())))
+            container_name(&container.endpoint, state)
         };
         self.containers.values_mut().flatten().filter_map(name).collect()
     }
@@ -161,6 +179,12 @@ impl Container {
 /// Whether Docker has attached the container of an endpoint to the bridge.
 pub(super) fn uses_bridge(endpoint: &Endpoint) -> bool {
     endpoint.bypasses.iter().any(|bypass| bypass.network == GATEWAY_BRIDGE)
+}
+
+/// The quoted name of an endpoint's container.
+fn container_name(id: &EndpointId, state: &State) -> Option<String> {
+    let name = state.cluster()?.endpoints.get(id)?.name.clone();
+    Some(quoted(&name.unwrap_or_else(|| id.to_string())))
 }
 
 fn endpoints(sandbox: &Sandbox) -> impl Iterator<Item = EndpointId> {

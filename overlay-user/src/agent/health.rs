@@ -15,7 +15,7 @@ use overlay_api::types::{self, Change, ChangeKind, NodeInfo, NodeState};
 use overlay_model::{
     cluster::Cluster,
     datapath::connections::ConnectionUsage,
-    problem::{Finding, Problem, ProblemCode, Severity},
+    problem::{ExtendedCode, Finding, Problem, ProblemCode, Severity},
     tables::event::Event,
 };
 use overlay_util::tasks::Tasks;
@@ -89,6 +89,11 @@ impl Health {
     /// Records all results of the check for a code.
     pub(super) fn update(&mut self, code: ProblemCode, problems: impl IntoIterator<Item = Problem>) {
         self.replace(Source::Check(code), problems);
+    }
+
+    /// Records the result of the check for a code that was added after 0.4.0.
+    pub(super) fn update_extended(&mut self, code: ExtendedCode, finding: Option<Finding>) {
+        self.replace(Source::ExtendedCheck(code), finding);
     }
 
     /// The first result of the check for a code.

@@ -6,13 +6,20 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::{IpAddr, SocketAddrV4},
     path::PathBuf,
+    time::{Duration, Instant},
 };
 
 use overlay_dns::Sandbox;
-use overlay_host::proxy::{Capacity, Proxy};
-use overlay_model::cluster::{Cluster, Endpoint, EndpointId, NodePort, Protocol};
+use overlay_host::proxy::{Capacity, MAX_FLOWS, Proxy};
+use overlay_model::{
+    cluster::{Cluster, Endpoint, EndpointId, NodePort, Protocol},
+    problem::{ExtendedCode, Finding},
+};
 
-use super::endpoints::Bindings;
+use super::{endpoints::Bindings, health::WatchedCounter};
+
+/// How long a refused client is reported.
+const REFUSAL_TIME: Duration = Duration::from_mins(1);
 
 /// The container's address and port, by the host's port.
 type Targets = BTreeMap<NodePort, SocketAddrV4>;
@@ -21,6 +28,7 @@ type Targets = BTreeMap<NodePort, SocketAddrV4>;
 pub(super) struct Ipv6Ports {
     proxies: BTreeMap<NodePort, (SocketAddrV4, Proxy)>,
     capacity: Capacity,
+    refused: WatchedCounter,
 }
 
 impl Ipv6Ports {
@@ -38,6 +46,15 @@ impl Ipv6Ports {
                 free.insert((target, proxy));
             }
         }
+    }
+
+    /// The problem if the proxies have lately refused a client.
+    pub(super) fn check_capacity(&mut self) -> Option<Finding> {
+        let is_recent = self.refused.observe(self.capacity.refused(), Instant::now(), REFUSAL_TIME);
+        let message = format!(
+            "published ports refuse IPv6 clients: this host already relays {MAX_FLOWS} of their connections"
+        );
+        is_recent.then(|| Finding::new(ExtendedCode::ProxyFull, message))
     }
 
     pub(super) fn serves(&self, protocol: Protocol, port: u16) -> bool {

@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 
+use overlay_lab::wait_for;
 use serde_json::{Value, json};
 
 use crate::{
@@ -59,6 +60,37 @@ fn allowed_addresses_come_from_arguments_and_the_annotation() {
         }
         call.passes("DEL");
     }
+}
+
+#[test]
+fn a_router_that_does_not_masquerade_its_clients_is_reported() {
+    let nodes = Nodes::new("cnirouter", 2);
+    nodes.create("red --subnet 10.2.0.0/16 --egress");
+    let (host, outside) = (nodes.host(0), nodes.host(1).vtep);
+    let ((router, call), (client, in_red)) = (nodes.pod(0, "router"), nodes.pod(0, "client"));
+    let call = call.env("CNI_ARGS", "ALLOW_IPS=0.0.0.0/0");
+    call.add();
+    let inner = ip(&call.with("name", "red").env("CNI_IFNAME", "eth1").add(), 0);
+    let own = ip(&in_red.with("name", "red").add(), 0);
+    router.sysctl("net/ipv4/ip_forward", "1").expect("set");
+    router.ip("route replace default via 10.1.0.1 dev eth0").expect("replaced");
+    let is_noted = || host.status().expect("status")["notes"].to_string().contains("not_masqueraded");
+    assert_reaches(&router, outside);
+    assert_reaches(&client, outside);
+    assert!(!is_noted());
+
+    client.ip(&format!("route add 192.0.2.7 via {inner}")).expect("added");
+    nodes.host(1).netns.ip("address add 192.0.2.7/32 dev lo").expect("added");
+    host.netns.ip(&format!("route add 192.0.2.7 via {outside}")).expect("added");
+    let server = [192, 0, 2, 7].into();
+    wait_for("the note", TIMEOUT, || !client.ping(server) && is_noted());
+    let explained =
+        host.overlay().args(["explain", &own.to_string(), "192.0.2.7", "80"]).output().expect("run");
+    let explained = String::from_utf8_lossy(&explained.stdout);
+    let remedy = "iptables -t nat -A POSTROUTING -o eth+ -j MASQUERADE";
+    assert!(explained.contains(remedy), "{explained}");
+    router.run(&remedy.split(' ').collect::<Vec<_>>()).expect("a rule");
+    assert_reaches(&client, server);
 }
 
 #[test]

@@ -69,7 +69,10 @@ fn a_netmap_rule_that_breaks_the_connections_to_other_nodes_is_reported() {
         wait_for(&rules, TIMEOUT, || {
             host.status().expect("status").to_string().contains("NETMAP") == is_broken
         });
-        wait_for(&format!("the connections with {rules}"), TIMEOUT, || connects() != is_broken);
+        // On a busy host, a single handshake may be late.
+        wait_for(&format!("the connections with {rules}"), TIMEOUT, || {
+            (0..3).all(|_| connects() != is_broken)
+        });
     }
 }
 

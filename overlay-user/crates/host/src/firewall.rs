@@ -33,6 +33,7 @@ mod marks;
 mod mesh;
 mod missed;
 mod nat;
+mod nat_rules;
 mod netmap;
 mod others;
 mod rule;
@@ -61,14 +62,13 @@ pub use self::{
     },
     docker_user::{GATEWAY_BRIDGE, ignored_docker_rules},
     drops::{DropLog, DroppedPacket, drop_counts},
-    exemptions::ignored_exemptions,
     foreign::Connections,
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
     forward_stats::{ForwardStats, Traffic, forward_stats},
     legacy::Legacy,
     mesh::RestrictedPort,
     missed::{MissedConnections, missed_connections},
-    netmap::unmasqueraded_nodes,
+    nat_rules::check_nat_rules,
     others::{OtherFirewall, drops_input, other_firewalls},
     selective::{Fate, forwarding_fate},
     standby::Standby,

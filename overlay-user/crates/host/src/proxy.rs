@@ -6,7 +6,10 @@ mod udp;
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, SocketAddrV4},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -31,20 +34,30 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The flows that the proxies may still open.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Capacity(Arc<Semaphore>);
+pub struct Capacity {
+    free: Arc<Semaphore>,
+    refused: Arc<AtomicU64>,
+}
 
 impl Default for Capacity {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_FLOWS)))
+        Self::of(MAX_FLOWS)
     }
 }
 
 impl Capacity {
+    fn of(flows: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(flows)), refused: Arc::default() }
+    }
+
+    /// The number of connections and datagrams that have found no room.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
     fn admit(&self) -> Option<OwnedSemaphorePermit> {
-        let permit = Arc::clone(&self.0).try_acquire_owned();
-        permit
-            .inspect_err(|_| tracing::warn!("refusing an IPv6 client: the proxies have {MAX_FLOWS} flows"))
-            .ok()
+        let permit = Arc::clone(&self.free).try_acquire_owned();
+        permit.inspect_err(|_| _ = self.refused.fetch_add(1, Ordering::Relaxed)).ok()
     }
 }
 
@@ -122,7 +135,7 @@ mod tests {
 
     /// Opens a proxy for one flow at a time. The server's port is free for IPv6, unless another test has it.
     fn proxy(protocol: Protocol, server: SocketAddr) -> Option<(Proxy, SocketAddr)> {
-        let (port, capacity) = (server.port(), Capacity(Arc::new(Semaphore::new(1))));
+        let (port, capacity) = (server.port(), Capacity::of(1));
         let target = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
         match Proxy::open(NodePort { port, protocol }, target, capacity) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,

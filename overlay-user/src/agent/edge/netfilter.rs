@@ -37,8 +37,8 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn forward_stats(&self, rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError>;
     fn missed_connections(&self, rules: &Rules) -> Result<MissedConnections, FirewallError>;
     fn has_opened(&self, other: &OtherFirewall) -> bool;
-    fn ignored_rules(&self, rules: Option<&Rules>) -> Vec<Problem>;
-    fn unmasqueraded_nodes(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
+    fn ignored_rules(&self) -> Vec<Problem>;
+    fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
     fn reserve(&self) -> Reserve;
 
     // Sysctls.
@@ -107,12 +107,12 @@ impl Netfilter for Nftables {
         self.programs.has_opened(other)
     }
 
-    fn ignored_rules(&self, rules: Option<&Rules>) -> Vec<Problem> {
-        [self.programs.ignored_rules(), rules.map(firewall::ignored_exemptions).unwrap_or_default()].concat()
+    fn ignored_rules(&self) -> Vec<Problem> {
+        self.programs.ignored_rules()
     }
 
-    fn unmasqueraded_nodes(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem> {
-        firewall::unmasqueraded_nodes(rules, underlay, nodes)
+    fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem> {
+        firewall::check_nat_rules(rules, underlay, nodes)
     }
 
     fn reserve(&self) -> Reserve {

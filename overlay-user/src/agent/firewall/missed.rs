@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use overlay_host::firewall::MissedConnections;
-use overlay_model::problem::ProblemCode;
+use overlay_model::problem::{ExtendedCode, Finding, ProblemCode};
 
 use crate::agent::health::{Health, WatchedCounter};
 
 /// How long each kind is reported.
 const LOOPBACK_TIME: Duration = Duration::from_mins(5);
+const FOREIGN_SOURCE_TIME: Duration = Duration::from_mins(5);
 const HOST_BACKEND_TIME: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
@@ -16,6 +17,7 @@ pub(super) struct MissedMonitor {
     at_loopback: WatchedCounter,
     at_ipv6_loopback: WatchedCounter,
     to_host_backends: WatchedCounter,
+    with_foreign_source: WatchedCounter,
 }
 
 impl MissedMonitor {
@@ -33,5 +35,14 @@ impl MissedMonitor {
         let is_recent = self.to_host_backends.observe(missed.to_host_backends, now, HOST_BACKEND_TIME);
         let message = "this host's firewall drops connections to a Service's endpoint on this host: INPUT sees the ClusterIP as their source";
         health.set(ProblemCode::HostBackendBlocked, is_recent.then(|| message.to_owned()));
+        let is_recent =
+            self.with_foreign_source.observe(missed.with_foreign_source, now, FOREIGN_SOURCE_TIME);
+        health.update_extended(ExtendedCode::NotMasqueraded, is_recent.then(foreign_source_note));
     }
+}
+
+fn foreign_source_note() -> Finding {
+    let message = "a container forwards connections to external hosts without masquerading them: this host drops egress from addresses outside the container's network";
+    let fix = "masquerade in that container, as in `iptables -t nat -A POSTROUTING -o eth+ -j MASQUERADE`; `overlay flows --denied` lists the connections";
+    Finding::new(ExtendedCode::NotMasqueraded, message).with_fix(fix)
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use overlay_model::problem::{Finding, ProblemCode, Setup, Severity, StatusCode};
+use overlay_model::problem::{ExtendedCode, Finding, ProblemCode, Setup, Severity, StatusCode};
 
 /// Who reports a finding. A source replaces only its own findings, so no finding hides an independent one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,6 +13,7 @@ pub(in crate::agent) enum Source {
     StateFiles,
     /// The check of a manager that looks for this kind of problem.
     Check(ProblemCode),
+    ExtendedCheck(ExtendedCode),
     /// A client of the API, such as the Docker driver.
     Plugin,
     Datapath,

@@ -58,6 +58,7 @@ impl Agent {
         let ports =
             self.label_ports.iter().cloned().chain(self.unannounced_ports()).chain(self.ports_without_ipv6());
         let services: Vec<_> = ports
+            .chain(self.gateway_bridge.port_notes(state))
             .map(Finding::from)
             .chain(extended(ExtendedCode::AmbiguousBackend, report::ambiguous_backends(state)))
             .collect();

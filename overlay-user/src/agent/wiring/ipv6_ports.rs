@@ -1,6 +1,7 @@
 //! The part for the IPv6 clients of Docker's published ports.
 
 use async_trait::async_trait;
+use overlay_model::problem::ExtendedCode;
 
 use super::{
     Agent,
@@ -26,6 +27,7 @@ impl Part for Ipv6Proxies {
         let Some(cluster) = agent.state.cluster() else { return };
         let desired = targets(cluster, agent.endpoints.bindings(), &agent.dns.sandboxes.all());
         agent.ipv6_ports.sync(desired).await;
+        agent.health.update_extended(ExtendedCode::ProxyFull, agent.ipv6_ports.check_capacity());
     }
 
     async fn audit(&self, agent: &mut Agent) {

@@ -19,16 +19,13 @@ use super::{
     run_cases,
 };
 
-/// `subnet` uses the gateway bridge, and `remedy` does not.
-const NETWORKS: &str = "sysctl --ignore net.bridge.bridge-nf-call-iptables=1
-create() { docker network create -d overlay-ebpf --ipam-driver overlay-ebpf \"$@\"; }
-create --subnet 10.61.0.0/24 subnet; create --subnet 10.62.0.0/24 -o publish remedy";
+pub(super) const CREATE: &str = "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf";
 /// `address DEVICE` prints an address of the container `$NAME`. `dns FLAGS` starts dnsmasq in its network namespace.
 const FUNCTIONS: &str = r#"enter() { nsenter -n -t $(docker inspect -f '{{.State.Pid}}' $NAME) "$@"; }
 address() { enter ip -4 -o address show $1 | awk -F '[ /]+' '{ print $4 }'; }
 dns() { enter dnsmasq --conf-file=/dev/null --no-resolv --user=root --pid-file=/run/$NAME.dnsmasq --address=/a.test/192.0.2.1 "$@"; }"#;
-const STOP_DNS: &str = "cat /run/*.dnsmasq | xargs kill; rm -f /run/*.dnsmasq";
-const ANSWER: &str = "192.0.2.1";
+pub(super) const STOP_DNS: &str = "cat /run/*.dnsmasq | xargs kill; rm -f /run/*.dnsmasq";
+pub(super) const ANSWER: &str = "192.0.2.1";
 /// The pause between the connections that `explain` watches.
 const CLIENT_PAUSE: Duration = Duration::from_millis(300);
 
@@ -43,8 +40,16 @@ fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
             ("dual_stack", dual_stack),
             ("own_route", own_route),
             ("overlap", overlap),
+            ("no_table", no_table),
         ],
     )
+}
+
+/// The network `subnet` uses the gateway bridge, and `remedy` does not.
+fn create_networks(site: &ComposeLab) -> Result<()> {
+    let create =
+        format!("{CREATE} --subnet 10.61.0.0/24 subnet; {CREATE} --subnet 10.62.0.0/24 -o publish remedy");
+    site.sh(0, &format!("sysctl --ignore net.bridge.bridge-nf-call-iptables=1; {create}")).map(drop)
 }
 
 /// A server that listens only at the address of its hostname, as Next.js does.
@@ -54,7 +59,8 @@ fn hostname(site: &ComposeLab) -> Result<()> {
     let run = format!(
         "docker run -d --name bound --network subnet -p 8080:80 -p 9000-9009:9000-9009 nginx busybox sh -c 'echo page > index.html; {servers}'"
     );
-    site.sh(0, &format!("{NETWORKS}; {run}"))?;
+    create_networks(site)?;
+    site.sh(0, &run)?;
     let fetch =
         |url| site.sh(0, &format!("NAME=bound; {FUNCTIONS}; timeout 2 busybox wget -qO- http://{url}"));
     until("an external client gets the page", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
@@ -77,7 +83,7 @@ fn run(site: &ComposeLab, name: &str, network: &str, port: u16) -> Result<()> {
     site.sh(0, &format!("docker run -d {flags} nginx")).map(drop)
 }
 
-fn start_dns(site: &ComposeLab, name: &str, flags: &str) -> Result<()> {
+pub(super) fn start_dns(site: &ComposeLab, name: &str, flags: &str) -> Result<()> {
     site.sh(0, &format!("NAME={name}; {FUNCTIONS}; dns {flags}")).map(drop)
 }
 
@@ -96,7 +102,7 @@ fn wait_answers(site: &ComposeLab, port: u16, option: &str) -> Result<()> {
 
 /// Each way to listen works over TCP and UDP.
 fn listeners(site: &ComposeLab) -> Result<()> {
-    site.sh(0, NETWORKS)?;
+    create_networks(site)?;
     for (name, port, flags) in [
         ("at-eth0", 8051, "--bind-interfaces --interface=eth0"),
         ("at-eth1", 8052, "--bind-interfaces --listen-address=$(address eth1)"),
@@ -119,7 +125,7 @@ fn listeners(site: &ComposeLab) -> Result<()> {
 
 /// Pi-hole is dnsmasq with `interface=eth0`.
 fn pi_hole(site: &ComposeLab) -> Result<()> {
-    site.sh(0, NETWORKS)?;
+    create_networks(site)?;
     for (name, network, port) in [("cured", "remedy", 8051), ("hole", "subnet", 8052)] {
         run(site, name, network, port)?;
         start_dns(site, name, "--interface=eth0")?;
@@ -140,8 +146,7 @@ fn pi_hole(site: &ComposeLab) -> Result<()> {
 fn dual_stack(site: &ComposeLab) -> Result<()> {
     let start = |name, number, flags| {
         let subnets = format!("--subnet 10.6{number}.0.0/24 --ipv6 --subnet fd00:6{number}::/64");
-        let create =
-            format!("docker network create -d overlay-ebpf --ipam-driver overlay-ebpf {subnets} {flags}");
+        let create = format!("{CREATE} {subnets} {flags}");
         site.sh(0, &format!("{create} {name}; docker run -d --name {name} --network {name} nginx"))
     };
     start("bridged", 1, "")?;
@@ -160,7 +165,7 @@ fn dual_stack(site: &ComposeLab) -> Result<()> {
 
 /// A container replaces Docker's default route with a route through the first address of its subnet.
 fn own_route(site: &ComposeLab) -> Result<()> {
-    site.sh(0, NETWORKS)?;
+    create_networks(site)?;
     let ping = |network, gateway| {
         let route = format!("enter ip route replace default via {gateway} dev eth0");
         site.sh(
@@ -178,18 +183,34 @@ fn own_route(site: &ComposeLab) -> Result<()> {
 
 /// A file names the subnet that Docker has chosen for its bridge.
 fn overlap(site: &ComposeLab) -> Result<()> {
-    site.sh(0, &format!("{NETWORKS}; docker run --rm --network subnet nginx busybox true"))?;
+    create_networks(site)?;
+    site.sh(0, "docker run --rm --network subnet nginx busybox true")?;
     has_no_notes(site)?;
     let subnet =
         site.sh(0, "docker network inspect -f '{{(index .IPAM.Config 0).Subnet}}' docker_gwbridge")?;
-    let create =
-        format!("docker network create -d overlay-ebpf --ipam-driver overlay-ebpf --subnet {subnet}");
+    let create = format!("{CREATE} --subnet {subnet}");
     let start = "docker run --rm --network same nginx busybox true";
     site.sh(0, &format!("{create} same; ! {start}"))?;
     site.reports(0, "so Docker cannot start its containers")?;
     site.sh(0, "docker network rm docker_gwbridge same")?;
     until("the remedy works", CONVERGE_TIMEOUT, || site.sh(0, &format!("{create} -o publish same")))?;
     site.sh(0, start)?;
+    has_no_notes(site)
+}
+
+/// The kernel refuses the table, here because another process owns a table with its name.
+fn no_table(site: &ComposeLab) -> Result<()> {
+    create_networks(site)?;
+    run(site, "locked", "subnet", 8051)?;
+    let nft = |command: &str| format!("NAME=locked; {FUNCTIONS}; {command}");
+    site.prints(0, &nft("enter nft list tables"), "overlay-ports")?;
+    has_no_notes(site)?;
+    let commands = "echo 'delete table inet overlay-ports; add table inet overlay-ports { flags owner; }'; docker wait locked";
+    site.sh(0, &nft(&format!("{{ {{ {commands}; }} | enter nft -i; }} &> /dev/null &")))?;
+    site.prints(0, &nft("enter nft list table inet overlay-ports"), "flags owner")?;
+    site.sh(0, &format!("{CREATE} --subnet 10.63.0.0/24 second; docker network connect second locked"))?;
+    site.reports(0, r#"\"locked\" reach no server that listens only on eth0"#)?;
+    site.sh(0, "docker restart -t0 locked")?;
     has_no_notes(site)
 }
 

@@ -1,18 +1,29 @@
 //! The IPv6 clients of the published ports of a container that has only IPv4, beside Docker's own proxy.
 
+use std::{net::UdpSocket, ops::Range};
+
 use anyhow::{Result, ensure};
+use overlay_host::proxy::MAX_FLOWS;
 use overlay_lab::{Underlay, docker::CONVERGE_TIMEOUT, until};
 
-use super::{ComposeLab, notes::has_no_notes, run_cases};
+use super::{
+    ComposeLab,
+    bridged_ports::{ANSWER, CREATE, STOP_DNS, start_dns},
+    notes::has_no_notes,
+    run_cases,
+};
+use crate::cli::wait_reported;
 
 /// An external client, and two addresses of the first host. A UDP reply must come from the address that was asked.
 pub(super) const CLIENT: &str = "2001:db8::254";
 const HOST: [&str; 2] = ["2001:db8::1", "2001:db8::11"];
-const CREATE: &str = "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf";
+/// The client's first UDP port, and the number of flows that it opens at a time.
+const FIRST_PORT: u16 = 10_000;
+const BATCH: usize = 128;
 
 #[test]
 fn a_network_without_a_subnet_serves_ipv6_clients_as_a_bridge_does() -> Result<()> {
-    run_cases("v6clients", &[("served", served), ("refused", refused)])
+    run_cases("v6clients", &[("served", served), ("refused", refused), ("full", full)])
 }
 
 pub(super) fn add_ipv6(site: &ComposeLab) -> Result<()> {
@@ -48,14 +59,13 @@ fn served(site: &ComposeLab) -> Result<()> {
         wait_served(site, port, network)?;
         site.sh(0, &format!("timeout 2 busybox wget -qO- 'http://[::1]:{port}'"))?;
     }
-    let dnsmasq = "dnsmasq --conf-file=/dev/null --no-resolv --user=root --pid-file=/run/dnsmasq.pid --address=/a.test/192.0.2.1";
-    site.sh(0, &format!("nsenter -n -t $(docker inspect -f '{{{{.State.Pid}}}}' ours) {dnsmasq}"))?;
+    start_dns(site, "ours", "")?;
     for server in HOST.map(|ip| format!("@{ip}")) {
         let printed =
             site.hosts.lab.underlay.netns.run(&["dig", "+short", &server, "-p", "8081", "a.test"])?;
-        ensure!(printed.trim() == "192.0.2.1", "{server} answers {printed:?}");
+        ensure!(printed.trim() == ANSWER, "{server} answers {printed:?}");
     }
-    site.sh(0, "kill $(cat /run/dnsmasq.pid)")?;
+    site.sh(0, STOP_DNS)?;
 
     site.hosts.stop_agent(0)?;
     site.hosts.start_agent(0)?;
@@ -65,6 +75,34 @@ fn served(site: &ComposeLab) -> Result<()> {
     run(site, "next", "--network ours -p 8081:80")?;
     wait_served(site, 8081, "next")?;
     has_no_notes(site)
+}
+
+/// The last flow is relayed, and the next client is refused and reported.
+fn full(site: &ComposeLab) -> Result<()> {
+    add_ipv6(site)?;
+    site.sh(0, &format!("{CREATE} ours"))?;
+    run(site, "busy", "--network ours -p 8080:80 -p 8080:53/udp")?;
+    wait_served(site, 8080, "busy")?;
+    let open_flows = |flows: Range<usize>| {
+        site.hosts.lab.underlay.netns.enter(|| {
+            flows.into_iter().try_for_each(|flow| {
+                UdpSocket::bind((CLIENT, FIRST_PORT + flow as u16))?.send_to(b"x", (HOST[0], 8080)).map(drop)
+            })
+        })
+    };
+    // The proxy's socket buffer holds one batch.
+    for first in (0..MAX_FLOWS - 1).step_by(BATCH) {
+        open_flows(first..(first + BATCH).min(MAX_FLOWS - 1))??;
+        site.prints(0, "ss -Hlun6 sport = 8080 | awk '{ print \"queued\", $2 }'", "queued 0")?;
+    }
+    ensure!(fetch(site, 8080)?.starts_with("busy"), "the last flow is not relayed");
+    wait_reported(site.engine(0)?, "problems", &[])?;
+    until("a client is refused", CONVERGE_TIMEOUT, || {
+        open_flows(MAX_FLOWS - 1..MAX_FLOWS)??;
+        ensure!(fetch(site, 8080).is_err(), "it is served");
+        Ok(())
+    })?;
+    site.reports(0, "proxy_full")
 }
 
 /// The proxy hides the client's address, so a port gets no proxy where that could admit an unwanted client.

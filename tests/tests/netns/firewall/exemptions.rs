@@ -1,6 +1,6 @@
 //! The exemptions from masquerading that the agent finds in the rules of each variant of iptables.
 
-use overlay_host::firewall::ignored_exemptions;
+use overlay_host::firewall::check_nat_rules;
 
 use super::*;
 
@@ -95,7 +95,7 @@ fn an_exemption_is_reported_with_its_sources_until_netmap_replaces_it() {
         let fill =
             |text: String| PREFIXES.iter().fold(text, |text, (name, both)| text.replace(name, both[family]));
         let found = || {
-            host.enter(|| ignored_exemptions(&rules).into_iter().next())
+            host.enter(|| check_nat_rules(&rules, "eth0", &[]).into_iter().next())
                 .expect("entered")
                 .map(|problem| problem.message)
         };

@@ -11,7 +11,7 @@ use overlay_model::cluster::Protocol;
 use super::{
     Interface, NoTransit, Rules, deny, drops, forward_stats,
     marks::marks,
-    mesh,
+    mesh, missed,
     nat::{self, LOOPBACK},
     rule::{End, Rule, State},
 };
@@ -211,6 +211,7 @@ fn forward(rules: &Rules) -> Vec<Rule> {
         .chain(bridges)
         .chain(egress)
         .chain(returned)
+        .chain(interfaces.iter().filter_map(missed::count_foreign_sources))
         .chain(others)
         .chain(interfaces.iter().flat_map(|iface| &iface.no_transit).flat_map(NoTransit::rules))
         .collect()

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use overlay_model::problem::{Problem, ProblemCode};
 
 use super::{
-    Interface, OWN_DEVICES, Rules,
+    OWN_DEVICES,
     foreign::{Condition, Connections, Match, Rule, Step, Table, Target, Test},
 };
 
@@ -16,27 +16,7 @@ use super::{
 const NOT_EXEMPTIONS: [&str; 2] = ["KUBE-POSTROUTING", "FLANNEL-POSTRTG"];
 
 /// The exemptions that no `NETMAP` rule replaces.
-pub fn ignored_exemptions(rules: &Rules) -> Vec<Problem> {
-    in_nat_tables(rules.interfaces.iter(), find)
-}
-
-/// Searches the tables `nat` for each subnet that has egress through one of these interfaces.
-pub(super) fn in_nat_tables<'a>(
-    interfaces: impl Iterator<Item = &'a Interface>,
-    find: impl Fn(&Table, IpNet) -> Vec<Problem>,
-) -> Vec<Problem> {
-    let subnets = interfaces.filter(|iface| iface.egress).flat_map(|iface| &iface.subnets);
-    let (v4, v6): (Vec<IpNet>, Vec<IpNet>) = subnets.partition(|subnet| subnet.addr().is_ipv4());
-    let mut found = Vec::new();
-    for ours in [v4, v6] {
-        for table in ours.iter().take(1).flat_map(|first| Table::of_iptables("nat", first.addr().is_ipv4())) {
-            found.extend(ours.iter().flat_map(|subnet| find(&table, *subnet)));
-        }
-    }
-    found
-}
-
-fn find(table: &Table, subnet: IpNet) -> Vec<Problem> {
+pub(super) fn find(table: &Table, subnet: IpNet) -> Vec<Problem> {
     let all = Egress { connections: Connections::of(subnet), conditions: BTreeSet::new() };
     let mut kept: Vec<Egress> = Vec::new();
     let mut found = Vec::new();

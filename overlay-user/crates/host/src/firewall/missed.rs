@@ -8,12 +8,11 @@ use std::{
 use ipnet::IpNet;
 
 use super::{
-    FirewallError, Rules, Translation,
+    FirewallError, Interface, Rules, Translation,
     batch::{self, USERDATA},
-    chains::pod_interfaces,
     forward_stats::packets,
     none_if_missing,
-    rule::{End, Rule},
+    rule::{End, Rule, State},
 };
 
 /// The comments that identify the counting rules.
@@ -21,6 +20,7 @@ const AT_LOOPBACK: &str = "not published at loopback";
 const AT_IPV6_LOOPBACK: &str = "not published at ::1";
 const BEFORE_INPUT: &str = "to a backend on this host";
 const AFTER_INPUT: &str = "to a backend on this host, accepted";
+const FOREIGN_SOURCE: &str = "out, from another subnet";
 
 /// Those connections since the table was installed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,6 +32,8 @@ pub struct MissedConnections {
     pub at_ipv6_loopback: u64,
     /// The programs returned them to a backend on this host, and an `INPUT` chain dropped them. It sees the VIP as their source.
     pub to_host_backends: u64,
+    /// A container sent them to external hosts with a source address outside its network, and our rules dropped them.
+    pub with_foreign_source: u64,
 }
 
 /// The rules for the `postrouting` hook. They miss the connections that kube-proxy or `portmap` has translated.
@@ -63,9 +65,17 @@ pub(super) fn count_after_input(device: &str) -> Rule {
     Rule::new(AFTER_INPUT).iifname(device).counted()
 }
 
+/// Counts the new connections that remain after the rules that accept the egress of the interface's subnets.
+pub(super) fn count_foreign_sources(iface: &Interface) -> Option<Rule> {
+    let rule = || Rule::new(FOREIGN_SOURCE).iifname(&iface.device).state(State::New).counted();
+    (iface.egress && !iface.pods).then(rule)
+}
+
 /// Reads the counters. `rules` must be the installed rules.
 pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallError> {
-    if pod_interfaces(&rules.interfaces).next().is_none() && count_loopback(rules).next().is_none() {
+    if !rules.interfaces.iter().any(|iface| iface.pods || iface.egress)
+        && count_loopback(rules).next().is_none()
+    {
         return Ok(MissedConnections::default());
     }
     let installed = none_if_missing(batch::rules(batch::TABLE))?.unwrap_or_default();
@@ -80,5 +90,6 @@ pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallEr
         at_loopback: sum(AT_LOOPBACK),
         at_ipv6_loopback: sum(AT_IPV6_LOOPBACK),
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
+        with_foreign_source: sum(FOREIGN_SOURCE),
     })
 }

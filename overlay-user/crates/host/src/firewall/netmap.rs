@@ -9,30 +9,21 @@ use ipnet::IpNet;
 use overlay_common::header::protocol;
 use overlay_model::problem::{Problem, ProblemCode};
 
-use super::{
-    Rules,
-    exemptions::in_nat_tables,
-    foreign::{Condition, Connections, Match, Step, Table, Target, Test},
-};
+use super::foreign::{Condition, Connections, Match, Step, Table, Target, Test};
 
-/// The rules that certainly match connections to one of the `nodes`, which the host reaches through the device `underlay`.
-pub fn unmasqueraded_nodes(rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem> {
-    let with_host_access = rules.interfaces.iter().filter(|iface| iface.host.is_some());
-    in_nat_tables(with_host_access, |table, subnet| {
-        let egress = Connections { output: Some(underlay), ..Connections::of(subnet) };
-        let candidates = netmap_steps(table, &egress);
-        let to_nodes = nodes.iter().filter(|node| node.is_ipv4() == subnet.addr().is_ipv4());
-        let found = to_nodes
-            .map(|node| Connections { destination: IpNet::from(*node), ..egress })
-            .filter(|to_node| candidates.iter().any(|step| is_certain(step, to_node)))
-            .find_map(|to_node| {
-                // An earlier rule may take the connections to this node.
-                let step =
-                    netmap_steps(table, &to_node).into_iter().find(|step| is_certain(step, &to_node))?;
-                Some(problem(table, &step, &to_node))
-            });
-        found.into_iter().collect()
-    })
+/// A rule that certainly matches connections to one of the `nodes`, which the host reaches through the device `underlay`.
+pub(super) fn find(table: &Table, subnet: IpNet, underlay: &str, nodes: &[IpAddr]) -> Option<Problem> {
+    let egress = Connections { output: Some(underlay), ..Connections::of(subnet) };
+    let candidates = netmap_steps(table, &egress);
+    let to_nodes = nodes.iter().filter(|node| node.is_ipv4() == subnet.addr().is_ipv4());
+    to_nodes
+        .map(|node| Connections { destination: IpNet::from(*node), ..egress })
+        .filter(|to_node| candidates.iter().any(|step| is_certain(step, to_node)))
+        .find_map(|to_node| {
+            // An earlier rule may take the connections to this node.
+            let step = netmap_steps(table, &to_node).into_iter().find(|step| is_certain(step, &to_node))?;
+            Some(problem(table, &step, &to_node))
+        })
 }
 
 fn netmap_steps(table: &Table, connections: &Connections<'_>) -> Vec<Step> {

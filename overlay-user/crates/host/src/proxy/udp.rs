@@ -1,4 +1,4 @@
-//! The proxy for UDP. Each client gets its own socket, so that the server's replies find their way back.
+//! The proxy for UDP. Each client gets its own socket, which identifies the client in the server's replies.
 
 use std::{
     collections::{HashMap, hash_map::Entry},

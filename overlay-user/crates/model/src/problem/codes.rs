@@ -360,14 +360,17 @@ problem_codes! {
         "in the last 5 minutes, a client on this node has kept sending to an unused address, such as the former address of a container",
         "restart or reload the client, so that it resolves the name again; to prevent this, give the container a fixed address or a service";
     NotMasqueraded, "not_masqueraded", Note,
-        "in the last 5 minutes, a container such as a VPN server has forwarded connections through Docker's gateway bridge without masquerading them, so they get no reply",
-        "create its network again with `driver_opts: { publish: \"true\" }`, which puts the default route on eth0; or masquerade on `eth+`";
+        "in the last 5 minutes, a container such as a VPN server has forwarded connections to external hosts without masquerading them, so they get no reply",
+        "masquerade on `eth+` in that container; or, if it masquerades only on eth0, create its network again with `driver_opts: { publish: \"true\" }`, which puts the default route on eth0";
     DnsPortUnanswered, "dns_port_unanswered", Note,
         "in the last 5 minutes, a container such as Pi-hole has received queries through Docker's gateway bridge, and it has never answered a query there",
         "if the server serves only eth0, create its network again with `driver_opts: { publish: \"true\" }`, which puts the published ports on eth0; or let the server listen on all interfaces";
     BridgeWithoutIpv6, "bridge_without_ipv6", Note,
         "a dual-stack Docker network uses Docker's gateway bridge, which has no IPv6; a server that trusts private addresses then trusts every IPv6 client",
         "create the network again with `driver_opts: { publish: \"true\" }`, which gives it IPv6 egress and keeps the clients' addresses";
+    ProxyFull, "proxy_full", Degraded,
+        "in the last minute, the agent has refused an IPv6 client of a published port, because it relays too many connections",
+        "give the container's network `enable_ipv6: true`; its ports then serve IPv6 clients without the proxy";
 
     // Kubernetes.
     ForeignPod, "foreign_pod", Degraded,

@@ -84,11 +84,11 @@ impl Netfilter for FakeHost {
         true
     }
 
-    fn unmasqueraded_nodes(&self, _: &Rules, _: &str, _: &[IpAddr]) -> Vec<overlay_model::problem::Problem> {
+    fn check_nat_rules(&self, _: &Rules, _: &str, _: &[IpAddr]) -> Vec<overlay_model::problem::Problem> {
         Vec::new()
     }
 
-    fn ignored_rules(&self, _: Option<&Rules>) -> Vec<overlay_model::problem::Problem> {
+    fn ignored_rules(&self) -> Vec<overlay_model::problem::Problem> {
         Vec::new()
     }
 

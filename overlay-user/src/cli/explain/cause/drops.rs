@@ -85,6 +85,10 @@ fn of_drop(path: &Path, flow: &Flow, evidence: &Evidence) -> Problem {
                 None => "probe a port that egress.allow lists".to_owned(),
             },
         ),
+        Some(DropReason::NotForwarded) if path.is_external() && flow.network.is_some() && flow.source.endpoint.is_none() => (
+            format!("a container on node {node} forwards the connection without masquerading it, and the node drops egress from addresses outside that container's network"),
+            "masquerade in the container that routes the connection: iptables -t nat -A POSTROUTING -o eth+ -j MASQUERADE".to_owned(),
+        ),
         Some(DropReason::NotForwarded) => (general, format!("look for a NOTRACK rule on node {node}, and run `conntrack -S` there")),
         Some(DropReason::NotPublished) if path.servers.is_empty() => (
             format!("node {node} routes {} to a container bridge or another network, whose unpublished ports are closed", path.address),
