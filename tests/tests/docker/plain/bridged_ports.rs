@@ -38,9 +38,10 @@ fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
             ("listeners", listeners),
             ("pi_hole", pi_hole),
             ("dual_stack", dual_stack),
+            ("no_table", no_table),
+            // Its note lasts for 5 minutes, and applies to any later container in that subnet.
             ("own_route", own_route),
             ("overlap", overlap),
-            ("no_table", no_table),
         ],
     )
 }
