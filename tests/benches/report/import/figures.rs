@@ -33,7 +33,11 @@ pub(super) fn kubernetes(text: &str, origin: &Origin) -> Option<Table> {
         ("5000 Nodes: memory of the agent, MiB", number(find(text, "scale", "the agent's memory")?)?),
     ];
     let rows = rows.map(|(label, value)| Row::measured(label, &[value])).into();
-    Some(origin.table("cargo xtask test kubernetes --full", &["measurement", "value"], rows))
+    Some(origin.table(
+        "cargo xtask test kubernetes --full --steps start_time,scale",
+        &["measurement", "value"],
+        rows,
+    ))
 }
 
 /// The rest of the line in which a test reports `what`.
