@@ -8,7 +8,8 @@ pub(super) const CASES: &[Case] = &[
         commands: &[
             "h1 {network} @n",
             "h1 {service} --name @web --network @n web:test",
-            "h1? service scale --detach @web=5",
+            // Swarm does not retry the removal of a task that changes at that moment (swarmkit `setTasksDesiredState`).
+            "h1? service update --quiet --replicas 5 @web",
             "h1? service scale --detach @web=2",
             "h2 {run} --name @a --network @n web:test",
         ],
