@@ -9,6 +9,7 @@ mod manual;
 mod notes;
 mod outages;
 mod podman;
+mod published;
 mod readme;
 mod requests;
 mod resolvers;

@@ -4,6 +4,7 @@ mod containers;
 mod discovery;
 mod labels;
 mod projects;
+mod proxies;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -99,10 +100,11 @@ impl Reviewed<'_> {
         self.stored.networks.iter().filter_map(|(id, stored)| Some((self.view.networks.get(id)?, stored)))
     }
 
-    /// `endpoints` are those of the cluster, if a Compose project has created a network.
+    /// `endpoints` are those of the cluster, if a Compose project has created a network or a backend lacks its proxy.
     pub(super) fn findings(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
         let mut all = self.of_containers();
         all.extend(self.misplaced_labels());
+        all.extend(self.remote_proxies(endpoints));
         for (spec, stored) in self.networks() {
             all.extend(self.of_network(spec, stored));
         }

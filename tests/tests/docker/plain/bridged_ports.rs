@@ -14,18 +14,11 @@ use overlay_lab::{
 
 use super::{
     ComposeLab,
-    ipv6_clients::{CLIENT, add_ipv6},
     notes::has_no_notes,
+    published::{ANSWER, CLIENT, CREATE, FUNCTIONS, STOP_DNS, add_ipv6, start_dns},
     run_cases,
 };
 
-pub(super) const CREATE: &str = "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf";
-/// `address DEVICE` prints an address of the container `$NAME`. `dns FLAGS` starts dnsmasq in its network namespace.
-const FUNCTIONS: &str = r#"enter() { nsenter -n -t $(docker inspect -f '{{.State.Pid}}' $NAME) "$@"; }
-address() { enter ip -4 -o address show $1 | awk -F '[ /]+' '{ print $4 }'; }
-dns() { enter dnsmasq --conf-file=/dev/null --no-resolv --user=root --pid-file=/run/$NAME.dnsmasq --address=/a.test/192.0.2.1 "$@"; }"#;
-pub(super) const STOP_DNS: &str = "cat /run/*.dnsmasq | xargs kill; rm -f /run/*.dnsmasq";
-pub(super) const ANSWER: &str = "192.0.2.1";
 /// The pause between the connections that `explain` watches.
 const CLIENT_PAUSE: Duration = Duration::from_millis(300);
 
@@ -38,9 +31,8 @@ fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
             ("listeners", listeners),
             ("pi_hole", pi_hole),
             ("dual_stack", dual_stack),
-            ("no_table", no_table),
-            // Its note lasts for 5 minutes, and applies to any later container in that subnet.
             ("own_route", own_route),
+            ("no_table", no_table),
             ("overlap", overlap),
         ],
     )
@@ -82,10 +74,6 @@ fn hostname(site: &ComposeLab) -> Result<()> {
 fn run(site: &ComposeLab, name: &str, network: &str, port: u16) -> Result<()> {
     let flags = format!("--name {name} --network {network} -p {port}:53 -p {port}:53/udp");
     site.sh(0, &format!("docker run -d {flags} nginx")).map(drop)
-}
-
-pub(super) fn start_dns(site: &ComposeLab, name: &str, flags: &str) -> Result<()> {
-    site.sh(0, &format!("NAME={name}; {FUNCTIONS}; dns {flags}")).map(drop)
 }
 
 /// Sends a query from an external client. `option` is one option of dig.

@@ -4,19 +4,16 @@ use std::{net::UdpSocket, ops::Range};
 
 use anyhow::{Result, ensure};
 use overlay_host::proxy::MAX_FLOWS;
-use overlay_lab::{Underlay, docker::CONVERGE_TIMEOUT, until};
+use overlay_lab::{docker::CONVERGE_TIMEOUT, until};
 
 use super::{
     ComposeLab,
-    bridged_ports::{ANSWER, CREATE, STOP_DNS, start_dns},
     notes::has_no_notes,
+    published::{ANSWER, CLIENT, CREATE, HOST, STOP_DNS, add_ipv6, start_dns},
     run_cases,
 };
 use crate::cli::wait_reported;
 
-/// An external client, and two addresses of the first host. A UDP reply must come from the address that was asked.
-pub(super) const CLIENT: &str = "2001:db8::254";
-const HOST: [&str; 2] = ["2001:db8::1", "2001:db8::11"];
 /// The client's first UDP port, and the number of flows that it opens at a time.
 const FIRST_PORT: u16 = 10_000;
 const BATCH: usize = 128;
@@ -24,14 +21,6 @@ const BATCH: usize = 128;
 #[test]
 fn a_network_without_a_subnet_serves_ipv6_clients_as_a_bridge_does() -> Result<()> {
     run_cases("v6clients", &[("served", served), ("refused", refused), ("full", full)])
-}
-
-pub(super) fn add_ipv6(site: &ComposeLab) -> Result<()> {
-    let outside = &site.hosts.lab.underlay.netns;
-    outside.sysctl(&format!("net/ipv6/conf/{}/disable_ipv6", Underlay::BRIDGE), "0")?;
-    outside.ip(&format!("address replace {CLIENT}/64 dev {} nodad", Underlay::BRIDGE))?;
-    site.sh(0, "sysctl net.ipv6.conf.eth0.disable_ipv6=0 net.ipv6.conf.lo.disable_ipv6=0")?;
-    HOST.iter().try_for_each(|ip| site.sh(0, &format!("ip address replace {ip}/64 dev eth0 nodad")).map(drop))
 }
 
 fn fetch(site: &ComposeLab, port: u16) -> Result<String> {

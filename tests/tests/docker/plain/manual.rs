@@ -3,10 +3,9 @@
 use anyhow::{Context as _, Result, ensure};
 use overlay_manual::{blocks, page};
 
-use super::{ComposeLab, RESOLVER, example};
+use super::{ComposeLab, RESOLVER, example, published::CREATE};
 use crate::cli::{is_ours, refused, wait_reported};
 
-const CREATE: &str = "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf";
 const FETCH: &str = "timeout 2 busybox wget -qO-";
 
 #[test]

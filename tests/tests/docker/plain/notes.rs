@@ -4,9 +4,10 @@ use std::{thread::sleep, time::Duration};
 
 use anyhow::Result;
 
-use super::{ComposeLab, example, run_cases};
+use super::{ComposeLab, example, published::CREATE, run_cases};
 use crate::cli::wait_reported;
 
+const SOCKET: &str = "-v /run/docker.sock:/run/docker.sock";
 /// The driver reviews a change in this time.
 const REVIEW_TIME: Duration = Duration::from_secs(2);
 
@@ -17,6 +18,8 @@ fn only_a_difference_that_matters_is_noted() -> Result<()> {
         &[
             ("internal", internal),
             ("traefik", traefik),
+            ("unrelated_client", unrelated_client),
+            ("remote_proxy", remote_proxy),
             ("vpn", vpn),
             ("vpn_server", vpn_server),
             ("twins", twins),
@@ -33,19 +36,56 @@ fn internal(site: &ComposeLab) -> Result<()> {
     site.hosts.network_create(0, "closed", "10.61.0.0/24", &["--internal"])?;
     site.sh(0, "docker run -d --network closed nginx")?;
     has_no_notes(site)?;
-    site.sh(0, "docker run -d --network host -v /run/docker.sock:/run/docker.sock redis")?;
+    site.sh(0, &format!("docker run -d --network host {SOCKET} redis"))?;
     site.reports(0, "this host reaches no containers")
 }
 
 fn traefik(site: &ComposeLab) -> Result<()> {
     site.hosts.network_create(0, "proxy", "10.61.0.0/24", &["-o", "publish"])?;
     let run = |flags| site.sh(0, &format!("docker run -d --network proxy --expose 80 {flags} nginx"));
-    run("-v /run/docker.sock:/run/docker.sock")?;
+    run(SOCKET)?;
     run("-l traefik.http.services.web.loadbalancer.server.port=80")?;
     run("--name unrouted")?;
     has_no_notes(site)?;
     run("--name routed -l traefik.enable=true")?;
     site.reports(0, r#"see no ports of \"routed\"""#)
+}
+
+/// A client of Docker's API misses the ports only of the containers that it reaches.
+fn unrelated_client(site: &ComposeLab) -> Result<()> {
+    site.sh(0, &format!("{CREATE} shop; docker run -d --name web --network shop --expose 80 nginx"))?;
+    site.sh(0, &format!("{CREATE} tools; docker run -d --name client --network tools {SOCKET} redis"))?;
+    has_no_notes(site)?;
+    site.sh(0, "docker network connect shop client")?;
+    site.reports(0, r#"see no ports of \"web\"""#)
+}
+
+/// Docker's API hides a backend from a proxy on another host.
+fn remote_proxy(site: &ComposeLab) -> Result<()> {
+    let run = |host, flags: &str| site.sh(host, &format!("docker run -d --network proxy {flags}"));
+    [0, 1].into_iter().try_for_each(|host| site.sh(host, &format!("{CREATE} proxy")).map(drop))?;
+    // An updater is a client of the API too, but it is no proxy.
+    run(0, &format!("--expose 8080 {SOCKET} redis"))?;
+    for (proxy, image, flag) in [
+        ("Traefik", "library/traefik:v3", "-l traefik.http.services.web.loadbalancer.server.port=80"),
+        ("nginx-proxy", "nginxproxy/docker-gen", "-e VIRTUAL_HOST=shop.test"),
+        ("Caddy", "localhost:5000/caddy-docker-proxy", "-l caddy_0=shop.test"),
+    ] {
+        run(0, &format!("--name web --expose 80 {flag} nginx"))?;
+        has_no_notes(site)?;
+        let built = format!("--name proxy --expose 80 {SOCKET} nginx");
+        run(1, &built)?;
+        site.sh(0, &format!("docker tag nginx {image}"))?;
+        for local in [built, format!("--name proxy {image}")] {
+            site.reports(0, &format!(r#"{proxy} does not run on this host, and cannot discover \"web\""#))?;
+            run(0, &local)?;
+            has_no_notes(site)?;
+            site.sh(0, "docker rm -f proxy")?;
+        }
+        site.sh(1, "docker rm -f proxy")?;
+        site.sh(0, "docker rm -f web")?;
+    }
+    Ok(())
 }
 
 fn vpn(site: &ComposeLab) -> Result<()> {
@@ -75,10 +115,9 @@ nsenter -n -t $(pid client) sh -ec 'ip address add 10.8.0.2/24 dev wg0; ip link 
 
 fn vpn_server(site: &ComposeLab) -> Result<()> {
     let ping = "docker exec client busybox ping -c1 -W1 $RESOLVER";
-    let create = "docker network create -d overlay-ebpf --ipam-driver overlay-ebpf";
     site.sh(
         0,
-        &format!("{create} --subnet 10.61.0.0/24 subnet; {create} --subnet 10.62.0.0/24 -o publish remedy"),
+        &format!("{CREATE} --subnet 10.61.0.0/24 subnet; {CREATE} --subnet 10.62.0.0/24 -o publish remedy"),
     )?;
     for (network, device) in [("subnet", "eth+"), ("remedy", "eth0")] {
         site.sh(0, &format!("NETWORK={network}; DEVICE={device}; {VPN_SERVER}"))?;

@@ -265,7 +265,7 @@ fn host_proxy(site: &ComposeLab) -> Result<()> {
     site.sh(1, "docker compose up -d web")?;
     site.prints(1, "docker exec shop-web-1 getent hosts web.shop.internal", "10.60.0.")?;
     ensure!(!status_field(site.engine(1)?, "notes")?.contains("see no ports"), "control");
-    site.sh(1, "docker run -d -v /run/docker.sock:/run/docker.sock redis")?;
+    site.sh(1, "docker run -d --network shop_default -v /run/docker.sock:/run/docker.sock redis")?;
     site.reports(1, "see no ports")?;
 
     site.write_compose(

@@ -58,6 +58,8 @@ pub(crate) struct Container {
     pub(crate) is_one_off: bool,
     /// The ID of its image.
     pub(crate) image: String,
+    /// The name of its image, without the registry, the namespace and the tag.
+    pub(crate) image_name: String,
     pub(crate) has_exited: bool,
     pub(crate) is_running: bool,
     /// The names and IDs of its networks, also while it has no endpoints.
@@ -128,6 +130,10 @@ fn hash((key, value): (&String, &String)) -> LabelHash {
     LabelHash::of(&format!("{key}={value}"))
 }
 
+fn base_name(image: &str) -> Option<&str> {
+    image.rsplit('/').next()?.split([':', '@']).next()
+}
+
 impl Container {
     pub(super) fn of(container: ContainerSummary) -> Self {
         let name = container.names.and_then(|names| names.into_iter().next()).unwrap_or_default();
@@ -143,6 +149,7 @@ impl Container {
         Self {
             id: container.id.unwrap_or_default(),
             image: container.image_id.unwrap_or_default(),
+            image_name: container.image.as_deref().and_then(base_name).unwrap_or_default().to_owned(),
             labels: labels
                 .keys()
                 .filter(|key| key.starts_with("overlay.") && *key != ALLOW_IPS_LABEL)

@@ -9,6 +9,9 @@ use overlay_model::projects::SHORT_ID;
 
 use super::{Container, Dockerd, EngineError};
 
+const HTTP_PORTS: [&str; 2] = ["80/tcp", "443/tcp"];
+const VIRTUAL_HOST_VARIABLES: [&str; 2] = ["VIRTUAL_HOST", "VIRTUAL_HOST_MULTIPORTS"];
+
 /// The settings that do not change while a container keeps its endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -22,6 +25,10 @@ pub(crate) struct Settings {
     pub(crate) ports: Vec<PortPublish>,
     /// Whether it or its image exposes a port.
     pub(crate) exposes: bool,
+    /// Whether it or its image exposes the port of HTTP or HTTPS.
+    pub(crate) exposes_http: bool,
+    /// Whether its environment makes it a backend of nginx-proxy.
+    pub(crate) has_virtual_host: bool,
     /// Whether `--sysctl` makes it a router.
     pub(crate) forwards: bool,
     /// The path of its network namespace.
@@ -86,6 +93,17 @@ impl Settings {
                 || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),
             domains: resolv_conf.get_search().cloned().unwrap_or_default(),
             exposes: config.exposed_ports.as_ref().is_some_and(|ports| !ports.is_empty()),
+            exposes_http: config
+                .exposed_ports
+                .iter()
+                .flatten()
+                .any(|port| HTTP_PORTS.contains(&port.as_str())),
+            has_virtual_host: config
+                .env
+                .iter()
+                .flatten()
+                .filter_map(|it| it.split_once('='))
+                .any(|(name, value)| VIRTUAL_HOST_VARIABLES.contains(&name) && !value.is_empty()),
             ports: ports(&host, config.exposed_ports.unwrap_or_default()),
             forwards: host
                 .sysctls

@@ -52,13 +52,14 @@ impl Job for Review {
             self.read_drops(driver.agent()).await?;
         }
         let reviewed = Reviewed { view, stored, ours, scope, spoofing: self.spoofed.keys().collect() };
-        let has_projects = reviewed.of_projects().next().is_some();
+        let lacks_proxy = reviewed.has_backend_without_proxy();
+        let needs_endpoints = lacks_proxy || reviewed.of_projects().next().is_some();
         let mut problems =
-            reviewed.findings(&if has_projects { driver.agent().endpoints().await? } else { Vec::new() });
+            reviewed.findings(&if needs_endpoints { driver.agent().endpoints().await? } else { Vec::new() });
         problems
             .extend(driver.snapshot.swarm.current().and_then(|it| reviewed.undiscovered_ports(&it.services)));
-        let next =
-            if problems.is_empty() && !has_router { Next::OnChange } else { Next::After(POLL_INTERVAL) };
+        let is_settled = problems.is_empty() && !has_router && !lacks_proxy;
+        let next = if is_settled { Next::OnChange } else { Next::After(POLL_INTERVAL) };
         turn.report(problems);
         Ok(next)
     }

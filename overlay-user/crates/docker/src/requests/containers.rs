@@ -12,8 +12,6 @@ use crate::engine::{Container, NetworkSpec};
 impl Reviewed<'_> {
     pub(super) fn of_containers(&self) -> Vec<Problem> {
         let (mut found, mut by_fault) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
-        let has_api_client = self.view.containers.values().any(|container| container.has_socket);
-        let has_traefik = self.view.running.iter().any(|container| is_routed_by_traefik(container));
         for (id, container) in &self.view.containers {
             let Some((network, settings)) = self.stored.network_of(id).zip(container.settings.as_ref())
             else {
@@ -38,12 +36,10 @@ impl Reviewed<'_> {
             if network.create.egress && !container.has_ports && has_any_port {
                 report("Docker does not show the host ports that were chosen for", table::ANY_PORT);
             }
-            let needs_port = if has_traefik { lacks_traefik_port(container) } else { !container.has_socket };
-            if has_api_client
-                && needs_port
-                && settings.exposes
+            if settings.exposes
                 && !container.lists_ports
                 && container.service.is_none()
+                && self.needs_port_list(container)
             {
                 report("clients of Docker's API, such as Traefik, see no ports of", table::UNLISTED);
             }
@@ -98,7 +94,7 @@ impl Reviewed<'_> {
 }
 
 /// The quoted name of a container's service, or its own.
-fn workload(container: &Container) -> String {
+pub(super) fn workload(container: &Container) -> String {
     let service = container.compose.as_ref().map(ToString::to_string).or_else(|| container.service.clone());
     quoted(service.as_ref().unwrap_or(&container.name))
 }
@@ -106,15 +102,4 @@ fn workload(container: &Container) -> String {
 /// Whether a container forwards packets without allowed addresses. That works if the container masquerades the packets.
 pub(crate) fn is_unlabelled_router(container: &Container) -> bool {
     container.settings.as_ref().is_some_and(|settings| settings.forwards) && container.allow_ips.is_none()
-}
-
-fn is_routed_by_traefik(container: &Container) -> bool {
-    let labels = &container.all_labels;
-    labels.keys().any(|key| key.starts_with("traefik."))
-        && labels.get("traefik.enable").is_none_or(|it| it != "false")
-}
-
-fn lacks_traefik_port(container: &Container) -> bool {
-    let names_port = |key: &String| key.to_ascii_lowercase().contains(".loadbalancer.server.port");
-    is_routed_by_traefik(container) && !container.all_labels.keys().any(names_port)
 }

@@ -18,6 +18,7 @@ pub(super) const ROUTER: &str =
 pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the host ports";
 pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
+pub(super) const REMOTE_PROXY: &str = "run the proxy and its backends on one host; or give the proxy a backend's DNS name, and remove that backend's proxy settings";
 pub(super) const HOST_MODE: &str =
     "the ports work; in `dockerswarm_sd_configs`, use the role `nodes` with that `port`";
 pub(super) const OWN_GATEWAY: &str =
@@ -125,6 +126,8 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "ports: IPv6 clients", Reported(NOTE, &[]), "give the network an IPv6 subnet; a network without a subnet serves them through a proxy";
     "ports: mode=host", Reported(NOTE, &[]), HOST_MODE;
     "expose", Reported(NOTE, &[]), UNLISTED;
+    "labels: traefik.*, caddy", Reported(NOTE, &[]), REMOTE_PROXY;
+    "environment: VIRTUAL_HOST", Reported(NOTE, &[]), REMOTE_PROXY;
     "container_name", Honoured, "it resolves on all hosts";
     "hostname", Honoured, "it resolves on all hosts";
     "domainname", Honoured, BY_DOCKER;
