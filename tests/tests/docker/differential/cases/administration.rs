@@ -93,7 +93,10 @@ fn while_stopped(engine: &Engine, script: &str) -> Result<()> {
     engine.wait()
 }
 
+/// dockerd closes its old network agent in the background, and may do so after it has joined the new cluster
+/// (`agentClose` in libnetwork). It then refuses the swarm networks of every driver until it restarts.
 fn force_new_cluster(manager: &Engine) -> Result<()> {
     let address = manager.address.to_string();
-    manager.docker(&["swarm", "init", "--force-new-cluster", "--advertise-addr", &address]).map(drop)
+    manager.docker(&["swarm", "init", "--force-new-cluster", "--advertise-addr", &address])?;
+    manager.restart(StopSignal::Term)
 }
