@@ -33,7 +33,7 @@ use std::{
 
 use overlay_api::server::{ApiError, ApiResult};
 use overlay_common::DropReason;
-use overlay_host::firewall::{self, NoTransit, Rules, Translation};
+use overlay_host::firewall::{self, ConnectionCounters, NoTransit, Rules, Translation};
 use overlay_model::{
     cluster::{Cluster, Network, NodeKind, NodePort, Published},
     config::{Config, EgressSection, FirewallSection},
@@ -158,7 +158,9 @@ impl Firewall {
     ) {
         let rules = self.applied.as_ref().filter(|rules| !rules.interfaces.is_empty());
         // `ensure` reports a table that cannot be read.
-        let counters = rules.and_then(|rules| self.kernel.forward_stats(rules).ok()).unwrap_or_default();
+        let (counters, missed) = rules
+            .map_or_else(|| Ok(ConnectionCounters::default()), |rules| self.kernel.connection_counters(rules))
+            .map_or((Vec::new(), None), |it| (it.forwarded, Some(it.missed)));
         let generation = rules.and_then(|_| self.kernel.generation().ok().flatten());
         self.monitor
             .update(counters, std::mem::replace(&mut self.monitored_generation, generation) != generation);
@@ -170,7 +172,7 @@ impl Firewall {
         {
             health.update(code, found.iter().filter(|problem| problem.code == code).cloned());
         }
-        if let Ok(mut missed) = self.kernel.missed_connections(rules.unwrap_or(&Rules::default())) {
+        if let Some(mut missed) = missed {
             // The counter also has the clients that a proxy has served.
             let mut everywhere =
                 rules.iter().flat_map(|rules| &rules.translations).filter(|it| it.address.is_none());

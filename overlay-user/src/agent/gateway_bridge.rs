@@ -83,6 +83,8 @@ impl GatewayBridge {
             if let Err(error) = self.install(&path, &sandbox, bridge, &ports, state).await {
                 tracing::warn!(path = %path.display(), %error, "cannot install the tables in a container");
                 self.failures.extend(pending.into_keys().map(|id| (id, error.to_string())));
+            } else if !ports.is_empty() {
+                endpoints(&sandbox).for_each(|id| _ = self.failures.remove(&id));
             }
         }
     }

@@ -77,13 +77,16 @@ impl GatewayDrops {
     fn update(&mut self, drops: &[DropCount], now: Instant) {
         let own =
             drops.iter().filter(|drop| MISUSES.iter().any(|misuse| misuse.reason.name() == drop.reason));
-        let counts: BTreeMap<_, _> =
-            own.filter_map(|drop| Some(((drop.vni?, drop.reason), drop.count))).collect();
+        let counts: BTreeMap<_, _> = own
+            .filter(|drop| drop.count > 0)
+            .filter_map(|drop| Some(((drop.vni?, drop.reason), drop.count)))
+            .collect();
         if let Some(before) = &self.counts {
-            let risen = counts.iter().filter(|(counter, count)| *count > before.get(counter).unwrap_or(&0));
+            let risen = counts.iter().filter(|(counter, count)| before.get(counter) != Some(count));
             self.risen_at.extend(risen.map(|(counter, _)| (*counter, now)));
         }
-        self.risen_at.retain(|_, at| now < *at + LIFETIME);
+        // The counters are deleted with their network, and a later network may have the same VNI.
+        self.risen_at.retain(|counter, at| counts.contains_key(counter) && now < *at + LIFETIME);
         self.counts = Some(counts);
     }
 }
@@ -102,8 +105,8 @@ mod tests {
         };
         assert!(!is_named(DropReason::ForGateway, 7, 0), "drops before the agent started");
         assert!(!is_named(DropReason::NoSourcePort, 1, 0));
-        let steps = [(0, 0), (1, 0), (1, 299), (1, 300), (2, 301)];
+        let steps = [(0, 0), (1, 0), (1, 299), (1, 300), (2, 301), (1, 601), (0, 602)];
         let named = steps.map(|(count, seconds)| is_named(DropReason::ForGateway, count, seconds));
-        assert_eq!(named, [false, true, true, false, true]);
+        assert_eq!(named, [false, true, true, false, true, true, false]);
     }
 }

@@ -15,7 +15,7 @@ use overlay_api::types::{self, Change, ChangeKind, NodeInfo, NodeState};
 use overlay_model::{
     cluster::Cluster,
     datapath::connections::ConnectionUsage,
-    problem::{ExtendedCode, Finding, Problem, ProblemCode, Severity},
+    problem::{Finding, Problem, ProblemCode, Severity, StatusCode},
     tables::event::Event,
 };
 use overlay_util::tasks::Tasks;
@@ -61,7 +61,7 @@ impl Health {
     /// Replaces the findings of a source, and logs the new ones.
     fn replace(&mut self, source: Source, findings: impl IntoIterator<Item = impl Into<Finding>>) {
         let findings: Vec<Finding> = findings.into_iter().take(MAX_FINDINGS).map(Into::into).collect();
-        let known = self.findings.of(source);
+        let known = self.findings.of(&source);
         for new in findings.iter().filter(|new| known.iter().all(|old| old.message != new.message)) {
             if new.code.severity() == Severity::Note {
                 tracing::warn!("{}", new.message);
@@ -78,7 +78,7 @@ impl Health {
     }
 
     pub(super) fn clear(&mut self, code: ProblemCode) {
-        self.update(code, None);
+        self.update(code, None::<Problem>);
     }
 
     /// Reports `error` with the code's general remedy, or clears the code if there is no error.
@@ -87,18 +87,17 @@ impl Health {
     }
 
     /// Records all results of the check for a code.
-    pub(super) fn update(&mut self, code: ProblemCode, problems: impl IntoIterator<Item = Problem>) {
-        self.replace(Source::Check(code), problems);
-    }
-
-    /// Records the result of the check for a code that was added after 0.4.0.
-    pub(super) fn update_extended(&mut self, code: ExtendedCode, finding: Option<Finding>) {
-        self.replace(Source::ExtendedCheck(code), finding);
+    pub(super) fn update(
+        &mut self,
+        code: impl Into<StatusCode>,
+        findings: impl IntoIterator<Item = impl Into<Finding>>,
+    ) {
+        self.replace(Source::Check(code.into()), findings);
     }
 
     /// The first result of the check for a code.
     pub(super) fn problem(&self, code: ProblemCode) -> Option<&Finding> {
-        self.findings.of(Source::Check(code)).first()
+        self.findings.of(&Source::Check(code.into())).first()
     }
 
     /// Reports or clears the problem of a full connection table. `client` names the container that fills it.

@@ -18,6 +18,7 @@ mod bridged_ports;
 mod canonical;
 mod chains;
 mod conntrack;
+mod counters;
 mod deny;
 mod dns_redirect;
 mod docker_user;
@@ -60,20 +61,21 @@ pub use self::{
         masqueraded::Rerouting,
         stale::{RuleChange, flush_udp_conntrack},
     },
+    counters::{ConnectionCounters, connection_counters, forward_stats},
     docker_user::{GATEWAY_BRIDGE, ignored_docker_rules},
     drops::{DropLog, DroppedPacket, drop_counts},
     foreign::Connections,
     forward_rules::{FirewallPrograms, ForwardRules, sync_forward_rules},
-    forward_stats::{ForwardStats, Traffic, forward_stats},
+    forward_stats::{ForwardStats, Traffic},
     legacy::Legacy,
     mesh::RestrictedPort,
-    missed::{MissedConnections, missed_connections},
+    missed::MissedConnections,
     nat_rules::check_nat_rules,
     others::{OtherFirewall, drops_input, other_firewalls},
     selective::{Fate, forwarding_fate},
     standby::Standby,
     transit::{NoTransit, sync_transit_rules},
-    unmasqueraded::Unmasqueraded,
+    unmasqueraded::{MASQUERADE_COMMAND, Unmasqueraded},
     watch::RulesetWatch,
 };
 #[doc(hidden)]

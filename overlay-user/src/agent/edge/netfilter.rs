@@ -10,8 +10,8 @@ use std::{
 use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
-        self, Fingerprint, FirewallError, FirewallPrograms, ForwardStats, MissedConnections, NoTransit,
-        OtherFirewall, RuleChange, Rules, Standby, Translation,
+        self, ConnectionCounters, Fingerprint, FirewallError, FirewallPrograms, NoTransit, OtherFirewall,
+        RuleChange, Rules, Standby, Translation,
     },
     forwarding::{Family, Forwarding},
     host_ports,
@@ -34,8 +34,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn sync_transit_rules(&self, rules: &Rules) -> io::Result<()>;
     fn flush_udp_conntrack(&self, changes: &[RuleChange], local: &BTreeSet<IpAddr>) -> io::Result<()>;
     fn drop_counts(&self) -> Result<BTreeMap<DropReason, u64>, FirewallError>;
-    fn forward_stats(&self, rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError>;
-    fn missed_connections(&self, rules: &Rules) -> Result<MissedConnections, FirewallError>;
+    fn connection_counters(&self, rules: &Rules) -> Result<ConnectionCounters, FirewallError>;
     fn has_opened(&self, other: &OtherFirewall) -> bool;
     fn ignored_rules(&self) -> Vec<Problem>;
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
@@ -95,12 +94,8 @@ impl Netfilter for Nftables {
         firewall::drop_counts()
     }
 
-    fn forward_stats(&self, rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError> {
-        firewall::forward_stats(rules)
-    }
-
-    fn missed_connections(&self, rules: &Rules) -> Result<MissedConnections, FirewallError> {
-        firewall::missed_connections(rules)
+    fn connection_counters(&self, rules: &Rules) -> Result<ConnectionCounters, FirewallError> {
+        firewall::connection_counters(rules)
     }
 
     fn has_opened(&self, other: &OtherFirewall) -> bool {

@@ -1,8 +1,8 @@
-//! Reports the recent connections that `overlay_host::firewall::missed_connections` has counted.
+//! Reports the recent connections that `overlay_host::firewall::MissedConnections` counts.
 
 use std::time::{Duration, Instant};
 
-use overlay_host::firewall::MissedConnections;
+use overlay_host::firewall::{MASQUERADE_COMMAND, MissedConnections};
 use overlay_model::problem::{ExtendedCode, Finding, ProblemCode};
 
 use crate::agent::health::{Health, WatchedCounter};
@@ -37,12 +37,14 @@ impl MissedMonitor {
         health.set(ProblemCode::HostBackendBlocked, is_recent.then(|| message.to_owned()));
         let is_recent =
             self.with_foreign_source.observe(missed.with_foreign_source, now, FOREIGN_SOURCE_TIME);
-        health.update_extended(ExtendedCode::NotMasqueraded, is_recent.then(foreign_source_note));
+        health.update(ExtendedCode::NotMasqueraded, is_recent.then(foreign_source_note));
     }
 }
 
 fn foreign_source_note() -> Finding {
     let message = "a container forwards connections to external hosts without masquerading them: this host drops egress from addresses outside the container's network";
-    let fix = "masquerade in that container, as in `iptables -t nat -A POSTROUTING -o eth+ -j MASQUERADE`; `overlay flows --denied` lists the connections";
+    let fix = format!(
+        "masquerade in that container, as in `{MASQUERADE_COMMAND}`; `overlay flows --denied` lists the connections"
+    );
     Finding::new(ExtendedCode::NotMasqueraded, message).with_fix(fix)
 }

@@ -2,18 +2,17 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use overlay_model::problem::{ExtendedCode, Finding, ProblemCode, Setup, Severity, StatusCode};
+use overlay_model::problem::{Finding, ProblemCode, Setup, Severity, StatusCode};
 
 /// Who reports a finding. A source replaces only its own findings, so no finding hides an independent one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::agent) enum Source {
     /// The cluster and the underlay, as the agent's state has them.
     State,
     Engine,
     StateFiles,
     /// The check of a manager that looks for this kind of problem.
-    Check(ProblemCode),
-    ExtendedCheck(ExtendedCode),
+    Check(StatusCode),
     /// A client of the API, such as the Docker driver.
     Plugin,
     Datapath,
@@ -53,8 +52,8 @@ impl Registry {
         }
     }
 
-    pub(super) fn of(&self, source: Source) -> &[Finding] {
-        self.0.get(&source).map_or(&[], Vec::as_slice)
+    pub(super) fn of(&self, source: &Source) -> &[Finding] {
+        self.0.get(source).map_or(&[], Vec::as_slice)
     }
 
     /// The findings that degrade the node.

@@ -27,7 +27,7 @@ impl Part for Ipv6Proxies {
         let Some(cluster) = agent.state.cluster() else { return };
         let desired = targets(cluster, agent.endpoints.bindings(), &agent.dns.sandboxes.all());
         agent.ipv6_ports.sync(desired).await;
-        agent.health.update_extended(ExtendedCode::ProxyFull, agent.ipv6_ports.check_capacity());
+        agent.health.update(ExtendedCode::ProxyFull, agent.ipv6_ports.check_capacity());
     }
 
     async fn audit(&self, agent: &mut Agent) {

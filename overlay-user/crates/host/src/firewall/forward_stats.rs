@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 
 use super::{
-    FirewallError, Interface, OWN_DEVICES, Rules,
+    Interface, OWN_DEVICES, Rules,
     attributes::Attributes,
     batch::{self, USERDATA},
-    canonical, none_if_missing,
+    canonical,
     rule::{End, Rule},
 };
 
@@ -80,9 +80,8 @@ pub(super) fn count_published(rules: &Rules, comment: &'static str) -> impl Iter
     })
 }
 
-/// Reads the counters. `rules` must be the installed rules.
-pub fn forward_stats(rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError> {
-    let installed = none_if_missing(batch::rules(batch::TABLE))?.unwrap_or_default();
+/// Finds the counters of `rules` in a dump of our table.
+pub(super) fn read(rules: &Rules, installed: &[Attributes]) -> Vec<ForwardStats> {
     let counters = installed.iter().filter_map(|rule| {
         let (comment, count) = (batch::text(rule.get(USERDATA)?)?, packets(rule)?);
         Some(((comment, canonical::of_expressions(rule)), count))
@@ -98,7 +97,7 @@ pub fn forward_stats(rules: &Rules) -> Result<Vec<ForwardStats>, FirewallError> 
     let all = egress.chain(published).filter_map(|(traffic, (before, after))| {
         Some(ForwardStats { traffic, attempted: count(before)?, forwarded: count(after)? })
     });
-    Ok(all.collect())
+    all.collect()
 }
 
 /// The packet count of a rule's counter.

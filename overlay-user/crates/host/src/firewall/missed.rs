@@ -8,10 +8,10 @@ use std::{
 use ipnet::IpNet;
 
 use super::{
-    FirewallError, Interface, Rules, Translation,
+    Interface, Rules, Translation,
+    attributes::Attributes,
     batch::{self, USERDATA},
     forward_stats::packets,
-    none_if_missing,
     rule::{End, Rule, State},
 };
 
@@ -71,14 +71,8 @@ pub(super) fn count_foreign_sources(iface: &Interface) -> Option<Rule> {
     (iface.egress && !iface.pods).then(rule)
 }
 
-/// Reads the counters. `rules` must be the installed rules.
-pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallError> {
-    if !rules.interfaces.iter().any(|iface| iface.pods || iface.egress)
-        && count_loopback(rules).next().is_none()
-    {
-        return Ok(MissedConnections::default());
-    }
-    let installed = none_if_missing(batch::rules(batch::TABLE))?.unwrap_or_default();
+/// Finds the counters in a dump of our table.
+pub(super) fn read(installed: &[Attributes]) -> MissedConnections {
     let sum = |comment| -> u64 {
         installed
             .iter()
@@ -86,10 +80,10 @@ pub fn missed_connections(rules: &Rules) -> Result<MissedConnections, FirewallEr
             .filter_map(packets)
             .sum()
     };
-    Ok(MissedConnections {
+    MissedConnections {
         at_loopback: sum(AT_LOOPBACK),
         at_ipv6_loopback: sum(AT_IPV6_LOOPBACK),
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
         with_foreign_source: sum(FOREIGN_SOURCE),
-    })
+    }
 }

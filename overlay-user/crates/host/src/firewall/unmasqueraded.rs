@@ -14,6 +14,9 @@ use super::{
 };
 use crate::netlink::socket::adopt;
 
+/// The command that makes a container masquerade on all of its interfaces.
+pub const MASQUERADE_COMMAND: &str = "iptables -t nat -A POSTROUTING -o eth+ -j MASQUERADE";
+
 const TABLE: &str = "overlay-forwarded";
 /// After `srcnat`. A NAT chain sees only the connections that no earlier NAT chain has translated (`nf_nat_inet_fn`).
 const PRIORITY: i32 = 200;

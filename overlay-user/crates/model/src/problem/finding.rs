@@ -48,6 +48,18 @@ pub enum StatusCode {
     Unknown(String),
 }
 
+impl From<ProblemCode> for StatusCode {
+    fn from(code: ProblemCode) -> Self {
+        Self::Released(code)
+    }
+}
+
+impl From<ExtendedCode> for StatusCode {
+    fn from(code: ExtendedCode) -> Self {
+        Self::Extended(code)
+    }
+}
+
 impl StatusCode {
     /// The code with this name.
     pub fn parse(name: &str) -> Self {

@@ -9,8 +9,8 @@ use std::{
 use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
-        Fingerprint, FirewallError, ForwardRules, ForwardStats, MissedConnections, NoTransit, OtherFirewall,
-        RuleChange, Rules, Translation,
+        ConnectionCounters, Fingerprint, FirewallError, ForwardRules, NoTransit, OtherFirewall, RuleChange,
+        Rules, Translation,
     },
     forwarding::{Family, Forwarding},
 };
@@ -67,13 +67,9 @@ impl Netfilter for FakeHost {
         Ok(BTreeMap::new())
     }
 
-    fn forward_stats(&self, _: &Rules) -> Result<Vec<ForwardStats>, FirewallError> {
+    fn connection_counters(&self, _: &Rules) -> Result<ConnectionCounters, FirewallError> {
         drop(self.call()?);
-        Ok(Vec::new())
-    }
-
-    fn missed_connections(&self, _: &Rules) -> Result<MissedConnections, FirewallError> {
-        Ok(MissedConnections::default())
+        Ok(ConnectionCounters::default())
     }
 
     fn has_foreign_localnet(&self, _: &str) -> bool {

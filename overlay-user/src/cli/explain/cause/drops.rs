@@ -3,6 +3,7 @@
 use ipnet::IpNet;
 use overlay_api::types::{EndpointInfo, Flow};
 use overlay_common::DropReason;
+use overlay_host::firewall::MASQUERADE_COMMAND;
 use overlay_model::problem::{self, ProblemCode, Setup};
 
 use super::{Evidence, OF_EGRESS, OF_PATH, Path, Problem, contains, label, no_route, of_dead_nodes};
@@ -87,7 +88,7 @@ fn of_drop(path: &Path, flow: &Flow, evidence: &Evidence) -> Problem {
         ),
         Some(DropReason::NotForwarded) if path.is_external() && flow.network.is_some() && flow.source.endpoint.is_none() => (
             format!("a container on node {node} forwards the connection without masquerading it, and the node drops egress from addresses outside that container's network"),
-            "masquerade in the container that routes the connection: iptables -t nat -A POSTROUTING -o eth+ -j MASQUERADE".to_owned(),
+            format!("masquerade in the container that routes the connection: {MASQUERADE_COMMAND}"),
         ),
         Some(DropReason::NotForwarded) => (general, format!("look for a NOTRACK rule on node {node}, and run `conntrack -S` there")),
         Some(DropReason::NotPublished) if path.servers.is_empty() => (
