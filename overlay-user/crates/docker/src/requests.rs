@@ -154,14 +154,13 @@ impl Reviewed<'_> {
     fn overlaps_gateway_bridge(&self, spec: &NetworkSpec, stored: &Network) -> Option<Problem> {
         let bridge = self.view.networks.values().find(|it| it.name == GATEWAY_BRIDGE)?;
         let overlaps = |subnet: &&IpNet| stored.subnets().any(|own| prefixes_overlap(own, **subnet));
-        let subnet =
-            bridge.subnets.iter().find(overlaps).filter(|_| !(stored.create.egress || stored.internal))?;
+        let subnet = bridge.subnets.iter().find(overlaps).filter(|_| stored.uses_gateway_bridge())?;
         let message = format!(
             "network {} overlaps the subnet {subnet} of {GATEWAY_BRIDGE}, so Docker cannot start its containers",
             quoted(&spec.name)
         );
         let fix = format!(
-            "run `docker network rm {GATEWAY_BRIDGE}`, and create the network again with `driver_opts: {{ publish: \"true\" }}`; or choose another subnet"
+            "stop the containers that use that bridge, and run `docker network rm {GATEWAY_BRIDGE}`; it returns with a free subnet. Or give the network another subnet"
         );
         Some(Problem::new(ProblemCode::SubnetInUse, message).with_fix(fix))
     }

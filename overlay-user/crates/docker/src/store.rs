@@ -41,6 +41,11 @@ impl Network {
         self.create.subnets.iter().filter_map(|subnet| subnet.parse().ok())
     }
 
+    /// Whether Docker gives its containers the gateway bridge, unless another of their networks has a gateway.
+    pub(super) fn uses_gateway_bridge(&self) -> bool {
+        !(self.create.egress || self.internal)
+    }
+
     /// The subnet that contains an address, which has its prefix length.
     pub(super) fn subnet_of(&self, ip: &str) -> Option<IpNet> {
         let ip = ip.parse::<IpNet>().ok()?.addr();

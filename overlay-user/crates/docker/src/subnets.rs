@@ -17,6 +17,14 @@ const POOLS: [Ipv4Net; 2] = [
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 16),
 ];
 const SUBNET_LENGTH: u8 = 20;
+/// Docker's pools without `default-address-pools` (libnetwork `ipamutils`).
+const BUILTIN_POOLS: [(&str, u8); 5] = [
+    ("172.17.0.0/16", 16),
+    ("172.18.0.0/15", 16),
+    ("172.20.0.0/14", 16),
+    ("172.24.0.0/13", 16),
+    ("192.168.0.0/16", 20),
+];
 /// Maximum number of subnets that are tried in Docker's pools.
 const MAX_CANDIDATES: usize = 4096;
 /// The number of subnets at the start of Docker's pools that are left to the bridges of each host, which take them in order.
@@ -29,12 +37,7 @@ const PREFERRED_SUBNETS: usize = 256;
 pub fn free_subnet(name: &str, pools: &[AddressPool], taken: &[IpNet]) -> Result<IpNet, &'static str> {
     let hash = fnv1a(name.bytes()) as u32 as usize;
     let is_free = |subnet: &IpNet| !taken.iter().any(|other| prefixes_overlap(*other, *subnet));
-    let configured: Vec<IpNet> = pools
-        .iter()
-        .filter_map(|pool| Some(subnets_of(pool.base.parse().ok()?, pool.size)))
-        .flatten()
-        .take(MAX_CANDIDATES)
-        .collect();
+    let configured = subnets_in(pools);
     if configured.is_empty() {
         let in_pool = |pool| starting_at(subnets_of(pool, SUBNET_LENGTH).collect(), hash).find(is_free);
         return POOLS
@@ -47,6 +50,20 @@ pub fn free_subnet(name: &str, pools: &[AddressPool], taken: &[IpNet]) -> Result
     starting_at(configured, skipped + hash % (preferred - skipped))
         .find(is_free)
         .ok_or("networks or routes use all subnets of Docker's default-address-pools; add a pool, or give a subnet with --subnet")
+}
+
+/// The IPv4 subnets that Docker gives to its bridges, in the order in which it tries them.
+pub(crate) fn bridge_subnets(pools: &[AddressPool]) -> Vec<IpNet> {
+    if pools.is_empty() {
+        let builtin = BUILTIN_POOLS.map(|(base, size)| AddressPool::new(base.to_owned(), size));
+        return subnets_in(&builtin);
+    }
+    subnets_in(pools)
+}
+
+fn subnets_in(pools: &[AddressPool]) -> Vec<IpNet> {
+    let each = pools.iter().filter_map(|pool| Some(subnets_of(pool.base.parse().ok()?, pool.size)));
+    each.flatten().take(MAX_CANDIDATES).collect()
 }
 
 fn subnets_of(pool: Ipv4Net, length: u8) -> impl Iterator<Item = IpNet> {

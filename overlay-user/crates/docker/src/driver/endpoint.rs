@@ -44,6 +44,7 @@ impl<A: AgentApi> Driver<A> {
                 "network {shown} is not known on this host; remove it and create it again"
             ))
         })?;
+        self.prepare_gateway_bridge(&network).await;
         // An endpoint awaiting deletion may still have this address.
         self.delete_pending().await;
         let interface = &request.interface;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bollard::models::{
-    ContainerInspectResponse, ContainerSummary, EventMessageTypeEnum, ImageInspect, Network, NetworkInspect,
-    Node, ServiceSpec, Swarm, SystemInfo,
+    ContainerInspectResponse, ContainerSummary, EventMessageTypeEnum, ImageInspect, Network,
+    NetworkCreateRequest, NetworkInspect, Node, ServiceSpec, Swarm, SystemInfo,
 };
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use hyper::body::Bytes;
@@ -35,6 +35,7 @@ pub(crate) trait EngineApi: Send + Sync {
     fn inspect_image<'r>(&'r self, id: &'r str) -> Reply<'r, ImageInspect>;
     fn list_networks(&self) -> Reply<'_, Vec<Network>>;
     fn inspect_network<'r>(&'r self, id: &'r str) -> Reply<'r, NetworkInspect>;
+    fn create_network(&self, network: NetworkCreateRequest) -> Reply<'_, ()>;
     fn inspect_swarm(&self) -> Reply<'_, Swarm>;
     fn list_nodes(&self) -> Reply<'_, Vec<Node>>;
     fn inspect_node<'r>(&'r self, id: &'r str) -> Reply<'r, Node>;

@@ -5,11 +5,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use bollard::models::Network;
+use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
 use ipnet::IpNet;
 
 use super::{Dockerd, EngineError, containers::PROJECT_LABEL, specs::STACK_LABEL};
-use crate::options::{DOCKER_VNIS, Options};
+use crate::{
+    options::{DOCKER_VNIS, Options},
+    unenforced::GATEWAY_BRIDGE,
+};
 
 /// The networks by ID. A worker has only those that its containers use.
 pub(crate) type Networks = BTreeMap<String, NetworkSpec>;
@@ -81,6 +84,23 @@ impl Dockerd {
     pub(crate) async fn networks(&self) -> Result<Networks, EngineError> {
         let networks = self.connect().await?.list_networks().await?;
         Ok(networks.into_iter().filter_map(|network| Some((network.id.clone()?, network.into()))).collect())
+    }
+
+    /// Creates the gateway bridge with Docker's own options (libnetwork `createGWNetwork`).
+    pub(crate) async fn create_gateway_bridge(&self, subnet: IpNet) -> Result<(), EngineError> {
+        let options = [("name", GATEWAY_BRIDGE), ("enable_icc", "false"), ("enable_ip_masquerade", "true")];
+        let options =
+            options.map(|(key, value)| (format!("com.docker.network.bridge.{key}"), value.to_owned()));
+        let pool = IpamConfig { subnet: Some(subnet.to_string()), ..IpamConfig::default() };
+        let network = NetworkCreateRequest {
+            name: GATEWAY_BRIDGE.to_owned(),
+            driver: Some("bridge".to_owned()),
+            ipam: Some(Ipam { config: Some(vec![pool]), ..Ipam::default() }),
+            enable_ipv6: Some(false),
+            options: Some(options.into()),
+            ..NetworkCreateRequest::default()
+        };
+        Ok(self.connect().await?.create_network(network).await?)
     }
 
     /// The identifiers of a network's endpoints, including those without a running container.

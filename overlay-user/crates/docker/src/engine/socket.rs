@@ -12,7 +12,7 @@ use bollard::{
     API_DEFAULT_VERSION, Docker,
     models::{
         ContainerInspectResponse, ContainerSummary, EventMessageTypeEnum, ImageInspect, Network,
-        NetworkInspect, Node, ServiceSpec, Swarm, SystemInfo,
+        NetworkCreateRequest, NetworkInspect, Node, ServiceSpec, Swarm, SystemInfo,
     },
     query_parameters::{EventsOptions, ListContainersOptions},
 };
@@ -154,6 +154,10 @@ impl EngineApi for Connection {
 
     fn inspect_network<'r>(&'r self, id: &'r str) -> Reply<'r, NetworkInspect> {
         Box::pin(self.docker.inspect_network(id, None))
+    }
+
+    fn create_network(&self, network: NetworkCreateRequest) -> Reply<'_, ()> {
+        Box::pin(self.docker.create_network(network).map_ok(drop))
     }
 
     fn inspect_swarm(&self) -> Reply<'_, Swarm> {

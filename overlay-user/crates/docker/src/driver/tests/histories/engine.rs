@@ -188,6 +188,10 @@ impl EngineApi for FakeDocker {
         self.reply(|state| Some(json!({ "ManagerStatus": { "Leader": !state.is_follower } })))
     }
 
+    fn create_network(&self, _: models::NetworkCreateRequest) -> Reply<'_, ()> {
+        self.reply(|_| Some(Value::Null))
+    }
+
     fn create_service(&self, _: models::ServiceSpec) -> Reply<'_, ()> {
         self.reply(|_| Some(Value::Null))
     }
