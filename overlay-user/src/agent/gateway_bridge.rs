@@ -14,7 +14,7 @@ use std::{
 use ipnet::Ipv4Net;
 use overlay_dns::Sandbox;
 use overlay_host::{
-    firewall::{BridgedPorts, GATEWAY_BRIDGE, Unmasqueraded},
+    firewall::{BridgedGateway, BridgedPorts, GATEWAY_BRIDGE, Unmasqueraded},
     netns,
 };
 use overlay_model::{
@@ -35,6 +35,9 @@ struct Container {
     endpoint: EndpointId,
     ports: BridgedPorts,
     unanswered_queries: WatchedCounter,
+    gateway: BridgedGateway,
+    /// The gateways that stand for the host; `None` until the table is installed.
+    gateways: Option<BTreeSet<Ipv4Addr>>,
     forwarded: Unmasqueraded,
     unmasqueraded: WatchedCounter,
 }
@@ -67,7 +70,8 @@ impl GatewayBridge {
         self.pending.retain(|id, _| bindings.get(id).is_some());
         self.failures.retain(|id, _| bindings.get(id).is_some());
         sandboxes.retain(|path, sandbox| {
-            let is_due = !self.containers.contains_key(path)
+            let is_outdated = |it: &Container| it.gateways != Some(gateways(sandbox, state));
+            let is_due = self.containers.get(path).is_none_or(|it| it.as_ref().is_some_and(is_outdated))
                 || endpoints(sandbox).any(|id| self.pending.contains_key(&id));
             // Docker creates an empty file, and then mounts the namespace on it.
             is_due && !sandbox.only_adding.is_empty() && netns::exists(path)
@@ -101,7 +105,14 @@ impl GatewayBridge {
         if let (None, Some(endpoint)) = (&container, endpoints(sandbox).next()) {
             *container = Some(Container::open(endpoint, path, bridge.addr()).await?);
         }
-        if let Some(container) = container.as_ref().filter(|_| !ports.is_empty()) {
+        let Some(container) = container else { return Ok(()) };
+        // A failure is not repeated. `status` then notes the packets that the gateway refuses.
+        if let Err(error) =
+            container.gateway.install(container.gateways.insert(gateways(sandbox, state)), bridge.addr())
+        {
+            tracing::warn!(path = %path.display(), %error, "the gateway of a container does not lead to the host");
+        }
+        if !ports.is_empty() {
             let known = endpoints(sandbox).filter_map(|id| state.cluster()?.endpoints.get(&id));
             let addresses: Vec<_> = known.flat_map(|endpoint| &endpoint.ips).filter_map(ipv4).collect();
             container.ports.install(bridge, ports, &addresses)?;
@@ -172,6 +183,8 @@ impl Container {
             endpoint,
             ports: BridgedPorts::open(socket.try_clone()?),
             unanswered_queries: from_zero(),
+            gateway: BridgedGateway::open(socket.try_clone()?),
+            gateways: None,
             forwarded: Unmasqueraded::install(socket, gateway)?,
             unmasqueraded: from_zero(),
         })
@@ -191,6 +204,15 @@ fn container_name(id: &EndpointId, state: &State) -> Option<String> {
 
 fn endpoints(sandbox: &Sandbox) -> impl Iterator<Item = EndpointId> {
     sandbox.endpoints.iter().filter_map(|id| id.parse().ok())
+}
+
+/// The IPv4 gateways of a container's networks that were given only a subnet. An internal network must not reach the
+/// host, and in a network with egress the programs translate the gateway.
+fn gateways(sandbox: &Sandbox, state: &State) -> BTreeSet<Ipv4Addr> {
+    let ids = endpoints(sandbox).filter(|id| sandbox.only_adding.contains(&id.to_string()));
+    let networks = ids.filter_map(|id| state.cluster()?.networks.get(id.network()));
+    let bridged = networks.filter(|network| !(network.internal || network.egress));
+    bridged.flat_map(|network| &network.gateways).filter_map(ipv4).collect()
 }
 
 const fn ipv4(ip: &IpAddr) -> Option<Ipv4Addr> {

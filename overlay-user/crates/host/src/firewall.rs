@@ -14,6 +14,7 @@ use rustix::io::Errno;
 
 mod attributes;
 mod batch;
+mod bridged_gateway;
 mod bridged_ports;
 mod canonical;
 mod chains;
@@ -56,6 +57,7 @@ use self::{
     nat::dnat,
 };
 pub use self::{
+    bridged_gateway::BridgedGateway,
     bridged_ports::BridgedPorts,
     conntrack::{
         masqueraded::Rerouting,

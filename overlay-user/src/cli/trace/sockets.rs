@@ -10,6 +10,8 @@ use overlay_util::words::list;
 
 use super::Seen;
 
+const PUBLISH_REMEDY: &str = ", or publish that port; `-p` opens a port only on its container's host, and the label overlay.publish opens it on every host";
+
 /// The counters of drops that have no check of their own.
 const DROP_COUNTERS: [&str; 12] = [
     "IpInHdrErrors",
@@ -38,7 +40,7 @@ impl Seen<'_> {
         let listeners: Vec<IpAddr> = sockets.listeners(protocol, to.port()).collect();
         let covers = |ip: &IpAddr| *ip == to.ip() || ip.is_unspecified() && (ip.is_ipv6() || to.is_ipv4());
         if listeners.is_empty() {
-            let also = if self.place.is_host { ", or publish that port" } else { "" };
+            let also = if self.place.is_host { PUBLISH_REMEDY } else { "" };
             let open = sockets.open_ports().into_iter().filter(|_| !self.place.is_host);
             let open: Vec<_> = open.map(|(port, protocol)| format!("{port}/{protocol}")).collect();
             let mut message = format!("nobody listens on {port} {at}");

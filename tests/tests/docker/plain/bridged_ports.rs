@@ -14,7 +14,7 @@ use overlay_lab::{
 
 use super::{
     ComposeLab,
-    notes::has_no_notes,
+    notes::{REVIEW_TIME, has_no_notes},
     published::{ANSWER, CLIENT, CREATE, FUNCTIONS, STOP_DNS, add_ipv6, start_dns},
     run_cases,
 };
@@ -31,6 +31,7 @@ fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
             ("listeners", listeners),
             ("pi_hole", pi_hole),
             ("dual_stack", dual_stack),
+            ("gateway", gateway),
             ("own_route", own_route),
             ("no_table", no_table),
             ("overlap", overlap),
@@ -152,6 +153,46 @@ fn dual_stack(site: &ComposeLab) -> Result<()> {
     site.sh(0, "ip -6 address flush dev eth0 scope global").map(drop)
 }
 
+/// A file names the subnet's gateway as the address of the host.
+fn gateway(site: &ComposeLab) -> Result<()> {
+    create_networks(site)?;
+    site.sh(0, "docker network create --subnet 10.63.0.0/24 control")?;
+    site.sh(
+        0,
+        &format!("{CREATE} --subnet 10.64.0.0/24 later; {CREATE} --subnet 10.65.0.0/24 --internal closed"),
+    )?;
+    let servers = "busybox sh -c 'echo host > index.html; exec busybox httpd -f -p 9100'";
+    site.sh(0, &format!("docker run -d --name server --network host nginx {servers}"))?;
+    start_dns(site, "server", "--port=9153")?;
+    let fetch = |name: &str, gateway: &str| {
+        format!("docker exec {name} busybox timeout 2 busybox wget -qO- http://{gateway}:9100")
+    };
+    let query =
+        |name: &str, rest: &str| format!("NAME={name}; {FUNCTIONS}; enter dig +short +tries=1 {rest}");
+    for (network, gateway) in [("control", "10.63.0.1"), ("subnet", "10.61.0.1")] {
+        site.sh(0, &format!("docker run -d --name {network} --network {network} nginx"))?;
+        sleep(REVIEW_TIME);
+        site.prints(0, &fetch(network, gateway), "host")?;
+        site.prints(0, &query(network, &format!("@{gateway} -p 9153 a.test")), ANSWER)?;
+    }
+    site.prints(0, &query("subnet", "@10.61.0.1 subnet"), "10.61.0.")?;
+    site.prints(0, "overlay explain subnet 10.61.0.1 9100", "reaches")?;
+    site.prints(0, "! overlay explain subnet 10.61.0.1 9101", "overlay.publish")?;
+    site.sh(0, "docker network connect later subnet; docker network connect closed subnet")?;
+    site.prints(0, &fetch("subnet", "10.64.0.1"), "host")?;
+    site.sh(0, &format!("! {}", fetch("subnet", "10.65.0.1")))?;
+    let rule = "INPUT -i docker_gwbridge -p tcp --dport 9100 -j REJECT";
+    site.sh(
+        0,
+        &format!("trap 'iptables -D {rule}' EXIT; iptables -I {rule}; ! {}", fetch("subnet", "10.61.0.1")),
+    )?;
+    site.hosts.stop_agent(0)?;
+    let without_agent = site.sh(0, &fetch("subnet", "10.61.0.1"));
+    site.hosts.start_agent(0)?;
+    without_agent?;
+    site.sh(0, STOP_DNS).map(drop)
+}
+
 /// A container replaces Docker's default route with a route through the first address of its subnet.
 fn own_route(site: &ComposeLab) -> Result<()> {
     create_networks(site)?;
@@ -170,20 +211,22 @@ fn own_route(site: &ComposeLab) -> Result<()> {
     site.prints(0, &format!("! {} && overlay status", ping("subnet", "10.61.0.1")?), "has no egress")
 }
 
-/// A file names the subnet that Docker has chosen for its bridge.
+/// A file names the subnet that Docker has chosen for its bridge, or would choose.
 fn overlap(site: &ComposeLab) -> Result<()> {
     create_networks(site)?;
     site.sh(0, "docker run --rm --network subnet nginx busybox true")?;
     has_no_notes(site)?;
     let subnet =
         site.sh(0, "docker network inspect -f '{{(index .IPAM.Config 0).Subnet}}' docker_gwbridge")?;
-    let create = format!("{CREATE} --subnet {subnet}");
-    let start = "docker run --rm --network same nginx busybox true";
-    site.sh(0, &format!("{create} same; ! {start}"))?;
+    let options = "docker network inspect -f '{{.Options}}' docker_gwbridge";
+    let dockers = site.sh(0, options)?;
+    let start = "docker run --rm --network same nginx busybox ping -c1 $RESOLVER";
+    site.sh(0, &format!("{CREATE} --subnet {subnet} same; ! {start}"))?;
     site.reports(0, "so Docker cannot start its containers")?;
-    site.sh(0, "docker network rm docker_gwbridge same")?;
-    until("the remedy works", CONVERGE_TIMEOUT, || site.sh(0, &format!("{create} -o publish same")))?;
-    site.sh(0, start)?;
+    site.sh(0, "docker network rm docker_gwbridge")?;
+    // Three containers race for the bridge.
+    site.sh(0, &format!("echo 1 2 3 | xargs -n1 -P3 bash -c '{start}'"))?;
+    ensure!(site.sh(0, options)? == dockers, "the bridge lacks Docker's options {dockers}");
     has_no_notes(site)
 }
 

@@ -9,7 +9,7 @@ use crate::cli::wait_reported;
 
 const SOCKET: &str = "-v /run/docker.sock:/run/docker.sock";
 /// The driver reviews a change in this time.
-const REVIEW_TIME: Duration = Duration::from_secs(2);
+pub(super) const REVIEW_TIME: Duration = Duration::from_secs(2);
 
 #[test]
 fn only_a_difference_that_matters_is_noted() -> Result<()> {
