@@ -132,7 +132,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "hostname", Honoured, "it resolves on all hosts";
     "domainname", Honoured, BY_DOCKER;
     "extra_hosts", Honoured, BY_DOCKER;
-    "extra_hosts: the gateway", Honoured, "in a new network with `publish`, it stands for the host; in another network, `status` notes the refused packets";
+    "extra_hosts: the gateway", Honoured, "in a new network with `publish` or with only a subnet, it stands for the host; in another network, `status` notes the refused packets";
     "links", Honoured, "Compose drops the alias of a service that runs on another host; `explain` says to add it to that service's `aliases`";
     "external_links", Honoured, "Docker applies it to local containers";
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";
