@@ -116,15 +116,19 @@ impl DockerLab {
     /// Creates an attachable network with the lab's driver; `options` precede the name.
     pub fn network_create(&self, name: &str, options: &[&str]) -> Result<String> {
         let create = ["network", "create", "--driver", &self.driver, "--attachable"];
-        let manager = self.manager()?;
-        let id = manager.docker(&[&create[..], options, &[name]].concat())?;
-        // Docker 29.7 finds only allocated networks, and its allocator may still be waiting for earlier leases.
+        let id = self.manager()?.docker(&[&create[..], options, &[name]].concat())?;
+        // The allocator may still be waiting for earlier leases.
         if options.contains(&"--ipam-driver") {
-            until("Docker finds the network", CONVERGE_TIMEOUT, || {
-                manager.docker(&["network", "inspect", name])
-            })?;
+            self.wait_found(name)?;
         }
         Ok(id)
+    }
+
+    /// Docker 29.7 finds a network only after the leader has allocated it.
+    fn wait_found(&self, network: &str) -> Result<()> {
+        until(&format!("Docker finds network {network}"), CONVERGE_TIMEOUT, || {
+            self.manager()?.docker(&["network", "inspect", network]).map(drop)
+        })
     }
 
     /// Removes a stack. `docker stack rm` removes the networks right after the services, and fails if the manager has not yet
@@ -157,6 +161,7 @@ impl DockerLab {
         // SIGTERM.
         let usual = ["--network", network, "--endpoint-mode", "dnsrr", "--stop-grace-period", "1s"];
         let quick = ["--restart-delay", "100ms", "--update-monitor", "500ms"];
+        self.wait_found(network)?;
         self.manager()?.docker(&[&create[..], &usual, &quick, options, image].concat())?;
         Ok(())
     }
