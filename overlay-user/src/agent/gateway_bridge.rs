@@ -3,6 +3,7 @@
 //! That traffic uses `eth1`, while software that was written for Docker's bridge expects it on `eth0`.
 
 mod ipv6;
+mod routes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,12 +19,13 @@ use overlay_host::{
     netns,
 };
 use overlay_model::{
-    cluster::{Endpoint, EndpointId, NodePort},
+    cluster::{Cluster, Endpoint, EndpointId, Network, NodePort},
     problem::{Problem, ProblemCode},
     tables::state::State,
 };
 use overlay_util::words::quoted;
 
+pub(super) use self::routes::bridged_addresses;
 use super::{edge::HostNetwork, endpoints::Bindings, health::WatchedCounter};
 
 /// How long a note stays after its counter was found to have risen.
@@ -206,13 +208,21 @@ fn endpoints(sandbox: &Sandbox) -> impl Iterator<Item = EndpointId> {
     sandbox.endpoints.iter().filter_map(|id| id.parse().ok())
 }
 
-/// The IPv4 gateways of a container's networks that were given only a subnet. An internal network must not reach the
-/// host, and in a network with egress the programs translate the gateway.
-fn gateways(sandbox: &Sandbox, state: &State) -> BTreeSet<Ipv4Addr> {
+/// A container's endpoints in the networks that were given only a subnet. An internal network is closed to the host, and a
+/// network with egress has its own interface on the host.
+fn bridged_endpoints<'c>(
+    sandbox: &Sandbox,
+    cluster: &'c Cluster,
+) -> impl Iterator<Item = (&'c Endpoint, &'c Network)> {
     let ids = endpoints(sandbox).filter(|id| sandbox.only_adding.contains(&id.to_string()));
-    let networks = ids.filter_map(|id| state.cluster()?.networks.get(id.network()));
-    let bridged = networks.filter(|network| !(network.internal || network.egress));
-    bridged.flat_map(|network| &network.gateways).filter_map(ipv4).collect()
+    let known = ids.filter_map(|id| cluster.endpoints.get(&id).zip(cluster.networks.get(id.network())));
+    known.filter(|(_, network)| !(network.internal || network.egress))
+}
+
+/// The gateways that stand for the host in a container.
+fn gateways(sandbox: &Sandbox, state: &State) -> BTreeSet<Ipv4Addr> {
+    let all = state.cluster().into_iter().flat_map(|cluster| bridged_endpoints(sandbox, cluster));
+    all.flat_map(|(_, network)| &network.gateways).filter_map(ipv4).collect()
 }
 
 const fn ipv4(ip: &IpAddr) -> Option<Ipv4Addr> {

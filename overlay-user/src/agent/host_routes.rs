@@ -1,9 +1,10 @@
-//! The host's routes to remote pod CIDRs, to VIPs and to aliases, and those of networks with `endpoint_routes`.
+//! The host's routes to remote pod CIDRs, to VIPs, to aliases and through Docker's gateway bridge, and those of networks with `endpoint_routes`.
 //!
 //! The route to a deleted VIP is *retired*: it stays for as long as the host has TCP connections through it.
 
 use std::{
     collections::BTreeSet,
+    net::IpAddr,
     ops::ControlFlow,
     time::{Duration, Instant},
 };
@@ -11,7 +12,10 @@ use std::{
 use ipnet::IpNet;
 use overlay_bpf::ConnectionTable;
 use overlay_common::header::protocol;
-use overlay_host::{firewall::Rerouting, netlink::host_routes::HostRoute};
+use overlay_host::{
+    firewall::{GATEWAY_BRIDGE, Rerouting},
+    netlink::host_routes::HostRoute,
+};
 use overlay_model::{
     cluster::{Cluster, Network, PodCidrs},
     datapath::connections::State as ConnectionState,
@@ -28,19 +32,25 @@ use super::{
     underlay::tunnelled,
 };
 
+/// A shorter prefix is part of a default route, such as the 0.0.0.0/1 of a VPN.
+pub(super) const MIN_PREFIX_LENGTH: u8 = 8;
 /// The least time between two scans of the connection table.
 const SCAN_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Manages the routes.
 #[derive(Default)]
 pub(super) struct HostRoutes {
-    /// The routes assumed to be in the kernel. `None` before the first sync, or if they could not be read.
+    /// The routes assumed to be in the kernel. `None` while none is needed, or if they could not be read.
     installed: Option<BTreeSet<HostRoute>>,
     /// The remote pod CIDRs to which another network plugin has a route; `None` if they must be read again.
     contested: Option<BTreeSet<IpNet>>,
     /// The routes to the aliases of other nodes. Packets from those enter the host's stack on the underlay device, where
     /// `rp_filter` needs a route back.
     aliases: BTreeSet<HostRoute>,
+    /// Whether the routes of a former agent have been replaced.
+    has_listed: bool,
+    /// The routes to containers through Docker's gateway bridge.
+    bridged: BTreeSet<HostRoute>,
     /// The destinations of the retired routes.
     retired: BTreeSet<IpNet>,
     /// The scan that finds the retired routes without connections.
@@ -60,6 +70,37 @@ impl HostRoutes {
         self.aliases = aliases.map(|alias| HostRoute::on_link(alias.into(), underlay.ifindex)).collect();
     }
 
+    /// Updates the routes through Docker's gateway bridge for the next sync. Such a route must not hide a node, nor an address
+    /// to which the host already has a route.
+    pub(super) async fn update_bridged(
+        &mut self,
+        mut ips: BTreeSet<IpAddr>,
+        cluster: &Cluster,
+        host: &dyn HostNetwork,
+    ) {
+        let bridge = ips.first().and_then(|_| host.device_index(GATEWAY_BRIDGE));
+        let Some(bridge) = bridge else { return self.bridged.clear() };
+        for node in cluster.nodes.values() {
+            node.vteps.iter().chain(node.addresses.iter().copied()).for_each(|ip| _ = ips.remove(&ip));
+        }
+        let desired: BTreeSet<_> = ips.into_iter().map(|ip| HostRoute::on_link(ip.into(), bridge)).collect();
+        self.bridged.retain(|route| desired.contains(route));
+        let new = &desired - &self.bridged;
+        if new.is_empty() {
+            return;
+        }
+        // The next sync tries again.
+        let Ok(mut routed) = host.routed_prefixes() else { return };
+        routed.retain(|prefix| prefix.prefix_len() >= MIN_PREFIX_LENGTH);
+        for route in new.into_iter().filter(|route| !routed.iter().any(|prefix| prefix.contains(&route.to))) {
+            // An earlier container may have had the address, with another MAC address on the bridge.
+            if let Err(error) = host.delete_neighbour(bridge, route.to.addr()).await {
+                tracing::warn!(address = %route.to.addr(), %error, "cannot delete a stale neighbour entry");
+            }
+            self.bridged.insert(route);
+        }
+    }
+
     /// Installs the routes of the networks with `endpoint_routes` if they changed.
     pub(super) async fn sync_endpoints(
         &mut self,
@@ -70,8 +111,11 @@ impl HostRoutes {
     ) {
         let Some(cluster) = state.cluster() else { return };
         let networks = cluster.networks.values().filter(|network| network.endpoint_routes);
-        // A host that has never needed a route does not list them.
-        if self.installed.is_none() && self.aliases.is_empty() && networks.clone().next().is_none() {
+        let fixed = &self.aliases | &self.bridged;
+        let is_idle = fixed.is_empty() && networks.clone().next().is_none();
+        // A host that needs no route does not list them. A former agent may have left some on Docker's bridge.
+        let may_have_stale = !self.has_listed && host.device_index(GATEWAY_BRIDGE).is_some();
+        if self.installed.is_none() && is_idle && !may_have_stale {
             return health.clear(ProblemCode::HostRoute);
         }
         let routes = networks.filter_map(|network| {
@@ -82,8 +126,11 @@ impl HostRoutes {
                     .map(move |to| HostRoute::on_link(to, device)),
             )
         });
-        let desired: BTreeSet<HostRoute> = routes.flatten().chain(self.aliases.iter().copied()).collect();
-        health.set(ProblemCode::HostRoute, self.replace(&desired, host).await.err());
+        let desired: BTreeSet<HostRoute> = routes.flatten().chain(fixed).collect();
+        let result = self.replace(&desired, host).await;
+        self.has_listed |= result.is_ok();
+        self.installed.take_if(|_| is_idle && result.is_ok());
+        health.set(ProblemCode::HostRoute, result.err());
     }
 
     /// Installs the routes of the pod network if they changed.

@@ -36,7 +36,8 @@ fn perf_names_the_path_and_what_prevents_a_faster_one() {
 
     ok(h1, "network update blue --routing translated");
     wait_switched(&fleet.lab.hosts, 1).expect("loaded");
-    assert_eq!(perf(&fleet)[1]["path"], "translated");
+    let [_, blue] = perf(&fleet);
+    assert!(blue["path"] == "translated", "{blue}");
     assert_ne!(forwarded(h2, "from_translated"), 0);
 
     let closed =

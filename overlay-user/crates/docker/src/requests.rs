@@ -145,7 +145,7 @@ impl Reviewed<'_> {
         found.extend(ignored(NETWORK, &format!("`default-network-opts` to {owner}"), defaults));
         let existing = self.ours.iter().find(|network| network.name == stored.create.name);
         found.extend(existing.and_then(|existing| outdated(spec, existing)));
-        found.extend(existing.and_then(|existing| self.host_access(spec, existing)));
+        found.extend(existing.and_then(|existing| self.host_access(spec, stored, existing)));
         found.extend(self.overlaps_gateway_bridge(spec, stored));
         found
     }

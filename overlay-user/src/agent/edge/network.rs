@@ -118,6 +118,7 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError>;
     async fn add_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError>;
+    async fn delete_neighbour(&self, device: Ifindex, ip: IpAddr) -> Result<(), RtnlError>;
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>>;
     fn routed_prefixes(&self) -> io::Result<Vec<IpNet>>;
     fn source_for(&self, destination: IpAddr) -> Option<IpAddr>;
@@ -311,6 +312,10 @@ impl HostNetwork for Host {
 
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError> {
         self.delete_route(route).await
+    }
+
+    async fn delete_neighbour(&self, device: Ifindex, ip: IpAddr) -> Result<(), RtnlError> {
+        self.delete_neighbour((device, ip)).await
     }
 
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>> {

@@ -7,6 +7,7 @@ use super::{
     Agent,
     part::{Due, Part, Update},
 };
+use crate::agent::gateway_bridge::bridged_addresses;
 
 /// Keeps the routes to pods, VIPs, aliases and endpoints.
 pub(super) struct Routes;
@@ -30,13 +31,19 @@ impl Part for Routes {
     }
 
     async fn sync(&self, agent: &mut Agent) {
-        let Agent { host_routes, state, endpoints, host, health, engine, .. } = agent;
+        let Agent { host_routes, state, endpoints, host, health, engine, dns, .. } = agent;
         host_routes.update_aliases(state);
         match engine.capabilities().pod_network {
             Some(network) => {
                 host_routes.sync_pods(network, state, endpoints.bindings(), &**host, health).await;
             }
-            None => host_routes.sync_endpoints(state, endpoints.bindings(), &**host, health).await,
+            None => {
+                if let Some(cluster) = state.cluster() {
+                    let addresses = bridged_addresses(cluster, &dns.sandboxes.all());
+                    host_routes.update_bridged(addresses, cluster, &**host).await;
+                }
+                host_routes.sync_endpoints(state, endpoints.bindings(), &**host, health).await;
+            }
         }
     }
 

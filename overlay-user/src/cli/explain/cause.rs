@@ -71,6 +71,9 @@ pub(super) fn of_dead_nodes<'n>(to: &str, nodes: impl IntoIterator<Item = &'n St
 /// The causes that make a probe pointless or misleading.
 pub(super) fn without_probe(path: &Path) -> Option<Problem> {
     let (from, to, own) = (name(&path.from), &path.to, label(&path.network));
+    if let Some(cause) = routes::no_host_interface(path) {
+        return Some(cause);
+    }
     if let Some(other) = path.unrouted.as_ref().map(label) {
         let message =
             format!("{from} is in network {own} and {to} in {other}, and there is no route between them");

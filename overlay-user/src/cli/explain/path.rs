@@ -192,7 +192,9 @@ impl Directory {
             .iter()
             .map(|client| Ok((*client, self.network(&client.network)?)))
             .collect::<Result<Vec<_>>>()?;
-        let best = all.into_iter().max_by_key(|(_, network)| (contains(network, address), network.egress));
+        let best = all
+            .into_iter()
+            .max_by_key(|(_, network)| (contains(network, address), network.egress, !network.internal));
         let (client, network) = best.context("the container has no endpoint")?;
         let own_node = may_be_host(&network, address, probe).then_some(client.node.as_str());
         let node = self.node_at(address).or(own_node).map(str::to_owned);

@@ -32,6 +32,7 @@ fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
             ("pi_hole", pi_hole),
             ("dual_stack", dual_stack),
             ("gateway", gateway),
+            ("host_client", host_client),
             ("own_route", own_route),
             ("no_table", no_table),
             ("overlap", overlap),
@@ -191,6 +192,68 @@ fn gateway(site: &ComposeLab) -> Result<()> {
     site.hosts.start_agent(0)?;
     without_agent?;
     site.sh(0, STOP_DNS).map(drop)
+}
+
+/// A program on the host connects to the fixed address of a container. Nobody else gains that access.
+fn host_client(site: &ComposeLab) -> Result<()> {
+    create_networks(site)?;
+    site.sh(0, "docker network create --subnet 10.63.0.0/24 control; ip route add 10.66.0.0/16 dev eth0")?;
+    site.sh(
+        0,
+        &format!("{CREATE} --subnet 10.64.0.0/24 other; {CREATE} --subnet 10.65.0.0/24 --internal closed"),
+    )?;
+    site.sh(0, &format!("{CREATE} --subnet 10.66.0.0/24 routed"))?;
+    let start = |network: &str, ip: &str| {
+        site.sh(
+            0,
+            &format!(
+                "docker run -d --name {network} --hostname {network} --network {network} --ip {ip} nginx"
+            ),
+        )
+    };
+    let fetch = |ip: &str| format!("busybox timeout 2 busybox wget -qO- http://{ip}");
+    for (network, ip) in [("closed", "10.65.0.9"), ("routed", "10.66.0.9"), ("remedy", "10.62.0.9")] {
+        start(network, ip)?;
+    }
+    for (network, ip) in [("control", "10.63.0.9"), ("other", "10.64.0.9"), ("subnet", "10.61.0.9")] {
+        start(network, ip)?;
+        site.prints(0, &fetch(ip), network)?;
+    }
+    let (server, has_route) = (fetch("10.61.0.9"), "ip route show 10.61.0.9 | wc -l");
+    site.sh(
+        0,
+        "test -z \"$(ip route show 10.65.0.9; ip route show 10.66.0.9)\"; ip route delete 10.66.0.0/16",
+    )?;
+    for client in ["control", "other", "remedy"] {
+        site.sh(
+            0,
+            &format!("docker exec {client} busybox ping -c1 $RESOLVER; ! docker exec {client} {server}"),
+        )?;
+    }
+    site.prints(0, "! overlay explain host-h1 subnet 80", "--host")?;
+    // The container returns with another MAC address on the bridge.
+    site.sh(0, "docker rm -f subnet; docker run -d --network other nginx")?;
+    site.prints(0, has_route, "0")?;
+    start("subnet", "10.61.0.9")?;
+    site.prints(0, has_route, "1")?;
+    site.sh(0, &server)?;
+    site.hosts.stop_agent(0)?;
+    let without_agent = site.sh(0, &server);
+    site.hosts.start_agent(0)?;
+    without_agent?;
+    site.sh(0, &server)?;
+    site.sh(
+        0,
+        "overlay policy add closed --network net-10-61-0-0-24 --for endpoint:subnet --allow-from none",
+    )?;
+    site.prints(0, has_route, "0")?;
+    site.sh(0, &format!("! {server} && overlay policy delete closed"))?;
+    site.prints(0, &server, "subnet")?;
+    site.hosts.stop_agent(0)?;
+    let removed = site.sh(0, "docker ps -q | xargs docker rm -f");
+    site.hosts.start_agent(0)?;
+    removed?;
+    site.prints(0, has_route, "0")
 }
 
 /// A container replaces Docker's default route with a route through the first address of its subnet.

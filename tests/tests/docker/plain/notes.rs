@@ -76,7 +76,11 @@ fn remote_proxy(site: &ComposeLab) -> Result<()> {
         let built = format!("--name proxy --expose 80 {SOCKET} nginx");
         run(1, &built)?;
         site.sh(0, &format!("docker tag nginx {image}"))?;
-        for local in [built, format!("--name proxy {image}")] {
+        for local in [
+            built,
+            format!("--name proxy {image}"),
+            format!("--name proxy -l com.docker.compose.service={proxy} nginx"),
+        ] {
             site.reports(0, &format!(r#"{proxy} does not run on this host, and cannot discover \"web\""#))?;
             run(0, &local)?;
             has_no_notes(site)?;

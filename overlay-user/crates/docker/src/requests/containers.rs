@@ -7,7 +7,10 @@ use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::{list, quoted};
 
 use super::{Reviewed, ignored, table};
-use crate::engine::{Container, NetworkSpec};
+use crate::{
+    engine::{Container, NetworkSpec},
+    store::Network,
+};
 
 impl Reviewed<'_> {
     pub(super) fn of_containers(&self) -> Vec<Problem> {
@@ -68,12 +71,18 @@ impl Reviewed<'_> {
 
     /// A host reaches all containers of a bridge, even of an internal one. Containers with `network_mode: host` rely on
     /// that: the project's own, and proxies that find their backends in Docker's API.
-    pub(super) fn host_access(&self, spec: &NetworkSpec, network: &NetworkInfo) -> Option<Problem> {
+    pub(super) fn host_access(
+        &self,
+        spec: &NetworkSpec,
+        stored: &Network,
+        network: &NetworkInfo,
+    ) -> Option<Problem> {
+        let reaches_local = network.egress || stored.adds_names && stored.uses_gateway_bridge();
         let is_client = |container: &Container| {
             let is_own =
                 spec.project.is_some() && container.compose_label("project") == spec.project.as_deref();
             container.configured_networks.contains("host")
-                && (is_own || container.has_socket && !network.egress)
+                && (is_own || container.has_socket && !reaches_local)
         };
         let is_expected = self.view.containers.values().any(|it| is_client(it));
         if network.host
@@ -82,7 +91,7 @@ impl Reviewed<'_> {
         {
             return None;
         }
-        let reached = if network.egress { "only the local" } else { "no" };
+        let reached = if reaches_local { "only the local" } else { "no" };
         let message = format!(
             "unlike on a bridge, this host reaches {reached} containers of network {}",
             quoted(&spec.name)

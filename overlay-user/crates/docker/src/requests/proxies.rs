@@ -43,14 +43,17 @@ const PROXIES: [Proxy; 3] = [
 ];
 
 impl Proxy {
-    fn is_image_of(&self, container: &Container) -> bool {
-        let names = [Some(&container.image_name), container.all_labels.get(TITLE_LABEL)];
+    /// Whether a container, its Compose service or its image is named after one of the programs.
+    fn is_name_of(&self, container: &Container) -> bool {
+        let title = container.all_labels.get(TITLE_LABEL).map(String::as_str);
+        let names =
+            [Some(&*container.image_name), title, Some(&*container.name), container.compose_label("service")];
         names.into_iter().flatten().any(|name| self.programs.iter().any(|it| name.eq_ignore_ascii_case(it)))
     }
 
     /// An image that the user has built has any name. Unlike an updater or a log shipper, a proxy exposes an HTTP port.
     fn may_run_in(&self, container: &Container) -> bool {
-        self.is_image_of(container)
+        self.is_name_of(container)
             || container.has_socket && container.settings.as_ref().is_some_and(|it| it.exposes_http)
     }
 }
@@ -91,7 +94,7 @@ impl Reviewed<'_> {
     /// Whether a local client of Docker's API needs the list of a container's ports.
     pub(super) fn needs_port_list(&self, container: &Container) -> bool {
         // Traefik may get the API from another container.
-        let mut clients = self.view.running.iter().filter(|it| it.has_socket || TRAEFIK.is_image_of(it));
+        let mut clients = self.view.running.iter().filter(|it| it.has_socket || TRAEFIK.is_name_of(it));
         if is_routed_by_traefik(container) {
             let names_port = |key: &String| key.to_ascii_lowercase().contains(".loadbalancer.server.port");
             return clients.next().is_some() && !container.all_labels.keys().any(names_port);

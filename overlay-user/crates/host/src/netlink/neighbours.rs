@@ -148,7 +148,8 @@ impl Host {
         Ok(())
     }
 
-    async fn delete_neighbour(&self, key: NeighbourKey) -> Result<(), RtnlError> {
+    /// Deletes a neighbour entry if it exists.
+    pub async fn delete_neighbour(&self, key: NeighbourKey) -> Result<(), RtnlError> {
         match self.rtnl.request(RouteNetlinkMessage::DelNeighbour(message_for(key)), Verb::Plain).await {
             // The entry or its device is already gone.
             Err(error) if matches!(error.errno(), Some(Errno::NOENT | Errno::NODEV | Errno::NXIO)) => Ok(()),

@@ -12,8 +12,7 @@ use overlay_docker::subnets::free_subnet;
 use overlay_host::netlink::foreign_routes::routed_prefixes;
 use overlay_model::cluster::Cluster;
 
-/// A shorter prefix is part of a default route, such as the 0.0.0.0/1 of a VPN.
-const MIN_PREFIX_LENGTH: u8 = 8;
+use crate::agent::host_routes::MIN_PREFIX_LENGTH;
 
 /// The subnets of a network that was given none.
 pub(super) fn subnets(cluster: Option<&Cluster>, name: &str) -> ApiResult<Vec<String>> {

@@ -276,6 +276,11 @@ impl HostNetwork for FakeHost {
         Ok(())
     }
 
+    async fn delete_neighbour(&self, _: Ifindex, _: IpAddr) -> Result<(), RtnlError> {
+        drop(self.call()?);
+        Ok(())
+    }
+
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError> {
         self.call()?.routes.remove(&route);
         Ok(())

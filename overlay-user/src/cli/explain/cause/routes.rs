@@ -1,6 +1,6 @@
 //! The causes in the routes of the client.
 
-use overlay_api::types::TracedPacket;
+use overlay_api::types::{NetworkInfo, TracedPacket};
 use overlay_model::{
     cluster::host_name,
     problem::{Cause, Setup},
@@ -64,20 +64,31 @@ pub(super) fn other_interface(path: &Path, evidence: &Evidence) -> Option<Proble
 /// The cause if a host probes a container on another node, and the network gives hosts no access.
 pub(super) fn no_host_access(path: &Path, setup: Setup) -> Option<Problem> {
     let (node, network) = (&path.from.node, &path.network);
-    let is_host = path.from.name.as_deref() == Some(&host_name(node));
     let is_remote = path.service.is_none() && !path.servers.is_empty() && !path.has_server_on(node);
-    (is_host && is_remote && !network.host).then(|| {
+    (is_from_host(path) && is_remote && !network.host).then(|| {
         Problem::of(
             Cause::NoHostAccess,
             format!("node {node} reaches only its own containers in network {}", label(network)),
-            if setup == Setup::Swarm {
-                "publish the port, and connect to the published port".to_owned()
-            } else {
-                format!(
-                    "connect to a published port, or run `overlay network update {} --host`",
-                    network.name
-                )
-            },
+            host_access_remedy(network, setup == Setup::Swarm),
         )
     })
+}
+
+/// The cause if a host has an interface only in other networks. A route from one of those would connect its containers too.
+pub(super) fn no_host_interface(path: &Path) -> Option<Problem> {
+    let network = path.unrouted.as_ref().filter(|_| is_from_host(path))?;
+    let message = format!("node {} has no interface in network {}", path.from.node, label(network));
+    // Only a Swarm network has a label.
+    Some(Problem::of(Cause::NoHostAccess, message, host_access_remedy(network, network.label.is_some())))
+}
+
+fn is_from_host(path: &Path) -> bool {
+    path.from.name.as_deref() == Some(&host_name(&path.from.node))
+}
+
+fn host_access_remedy(network: &NetworkInfo, is_swarm: bool) -> String {
+    if is_swarm {
+        return "publish the port, and connect to the published port".to_owned();
+    }
+    format!("connect to a published port, or run `overlay network update {} --host`", network.name)
 }
