@@ -127,7 +127,7 @@ fn read<T: FromStr<Err: std::error::Error + Send + Sync + 'static>>(word: &str) 
 }
 
 /// Pins this thread and its future children to a CPU, or to the last CPU if there are fewer.
-fn pin(cpu: usize) -> Result<()> {
+pub fn pin(cpu: usize) -> Result<()> {
     let cpus = thread::available_parallelism().map_or(1, usize::from);
     let mut set = CpuSet::new();
     set.set(cpu.min(cpus - 1));

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay_lab::{figure, translation::wait_switched, wait_for};
+use overlay_lab::{figure, traffic, translation::wait_switched, wait_for};
 use overlay_tests::{fleet::Fleet, support::forwarded};
 use serde_json::Value;
 
@@ -21,6 +21,8 @@ fn has(test: &Value, key: &str, text: &str) -> bool {
 
 #[test]
 fn perf_names_the_path_and_what_prevents_a_faster_one() {
+    // veth reorders the packets of a sender that changes its CPU, and a translated flow takes the retransmissions for losses.
+    traffic::pin(0).expect("pinned");
     let fleet = fleet("perf", ROUTED, &[]);
     let [h1, h2] = [0, 1].map(|host| &fleet.lab.hosts[host]);
     assert_refused(h1, "perf h1", "would send to itself");
