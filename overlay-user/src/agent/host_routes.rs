@@ -1,4 +1,5 @@
-//! The host's routes to remote pod CIDRs, to VIPs, to aliases and through Docker's gateway bridge, and those of networks with `endpoint_routes`.
+//! The host's routes to remote pod CIDRs, to VIPs, to aliases and through Docker's gateway bridge, and those of
+//! networks with `endpoint_routes`.
 //!
 //! The route to a deleted VIP is *retired*: it stays for as long as the host has TCP connections through it.
 

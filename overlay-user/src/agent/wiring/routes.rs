@@ -39,7 +39,7 @@ impl Part for Routes {
             }
             None => {
                 if let Some(cluster) = state.cluster() {
-                    let addresses = bridged_addresses(cluster, &dns.sandboxes.all());
+                    let addresses = bridged_addresses(state, &dns.sandboxes.all());
                     host_routes.update_bridged(addresses, cluster, &**host).await;
                 }
                 host_routes.sync_endpoints(state, endpoints.bindings(), &**host, health).await;

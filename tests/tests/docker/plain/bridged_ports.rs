@@ -231,6 +231,11 @@ fn host_client(site: &ComposeLab) -> Result<()> {
         )?;
     }
     site.prints(0, "! overlay explain host-h1 subnet 80", "--host")?;
+    site.sh(0, &format!("{CREATE} --subnet 10.61.0.0/24 --ipam-opt network=twin twin"))?;
+    start("twin", "10.61.0.9")?;
+    site.prints(0, has_route, "0")?;
+    site.sh(0, "docker rm -f twin")?;
+    site.prints(0, &server, "subnet")?;
     // The container returns with another MAC address on the bridge.
     site.sh(0, "docker rm -f subnet; docker run -d --network other nginx")?;
     site.prints(0, has_route, "0")?;
