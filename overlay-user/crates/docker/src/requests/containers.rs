@@ -15,6 +15,7 @@ use crate::{
 impl Reviewed<'_> {
     pub(super) fn of_containers(&self) -> Vec<Problem> {
         let (mut found, mut by_fault) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
+        let api_clients = self.api_clients();
         for (id, container) in &self.view.containers {
             let Some((network, settings)) = self.stored.network_of(id).zip(container.settings.as_ref())
             else {
@@ -42,7 +43,7 @@ impl Reviewed<'_> {
             if settings.exposes
                 && !container.lists_ports
                 && container.service.is_none()
-                && self.needs_port_list(container)
+                && api_clients.need_port_list(container)
             {
                 report("clients of Docker's API, such as Traefik, see no ports of", table::UNLISTED);
             }

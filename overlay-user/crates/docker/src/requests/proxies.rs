@@ -91,22 +91,35 @@ impl Reviewed<'_> {
         PROXIES.iter().filter_map(note).collect()
     }
 
-    /// Whether a local client of Docker's API needs the list of a container's ports.
-    pub(super) fn needs_port_list(&self, container: &Container) -> bool {
-        // Traefik may get the API from another container.
-        let mut clients = self.view.running.iter().filter(|it| it.has_socket || TRAEFIK.is_name_of(it));
+    /// The local clients of Docker's API.
+    pub(super) fn api_clients(&self) -> ApiClients<'_> {
+        let running = || self.view.running.iter().map(|it| &**it);
+        ApiClients {
+            // Traefik may get the API from another container.
+            containers: running().filter(|it| it.has_socket || TRAEFIK.is_name_of(it)).collect(),
+            is_selective: running().any(|it| PROXIES.iter().any(|proxy| (proxy.is_backend)(it))),
+        }
+    }
+}
+
+pub(super) struct ApiClients<'v> {
+    containers: Vec<&'v Container>,
+    /// Whether some container asks to be a backend. Otherwise Traefik routes every container by default.
+    is_selective: bool,
+}
+
+impl ApiClients<'_> {
+    /// Whether a client needs the list of a container's ports. nginx-proxy reads the exposed ports instead.
+    pub(super) fn need_port_list(&self, container: &Container) -> bool {
         if is_routed_by_traefik(container) {
             let names_port = |key: &String| key.to_ascii_lowercase().contains(".loadbalancer.server.port");
-            return clients.next().is_some() && !container.all_labels.keys().any(names_port);
+            return !self.containers.is_empty() && !container.all_labels.keys().any(names_port);
         }
-        // Traefik routes a container without labels by default. nginx-proxy reads the exposed ports instead of the list.
-        let is_selective =
-            self.view.running.iter().any(|it| PROXIES.iter().any(|proxy| (proxy.is_backend)(it)));
         let reaches = |network: &String| network == "host" || container.configured_networks.contains(network);
-        !is_selective
+        let mut others = self.containers.iter().filter(|client| client.id != container.id);
+        !self.is_selective
             && !container.has_socket
-            && clients
-                .any(|client| client.id != container.id && client.configured_networks.iter().any(reaches))
+            && others.any(|client| client.configured_networks.iter().any(reaches))
     }
 }
 
