@@ -47,6 +47,14 @@ fn create_networks(site: &ComposeLab) -> Result<()> {
     site.sh(0, &format!("sysctl --ignore net.bridge.bridge-nf-call-iptables=1; {create}")).map(drop)
 }
 
+/// Also creates Docker's bridge `control`, the network `other` with only a subnet, and the internal network `closed`.
+fn create_with_controls(site: &ComposeLab) -> Result<()> {
+    create_networks(site)?;
+    let ours =
+        format!("{CREATE} --subnet 10.64.0.0/24 other; {CREATE} --subnet 10.65.0.0/24 --internal closed");
+    site.sh(0, &format!("docker network create --subnet 10.63.0.0/24 control; {ours}")).map(drop)
+}
+
 /// A server that listens only at the address of its hostname, as Next.js does.
 fn hostname(site: &ComposeLab) -> Result<()> {
     let servers =
@@ -156,12 +164,7 @@ fn dual_stack(site: &ComposeLab) -> Result<()> {
 
 /// A file names the subnet's gateway as the address of the host.
 fn gateway(site: &ComposeLab) -> Result<()> {
-    create_networks(site)?;
-    site.sh(0, "docker network create --subnet 10.63.0.0/24 control")?;
-    site.sh(
-        0,
-        &format!("{CREATE} --subnet 10.64.0.0/24 later; {CREATE} --subnet 10.65.0.0/24 --internal closed"),
-    )?;
+    create_with_controls(site)?;
     let servers = "busybox sh -c 'echo host > index.html; exec busybox httpd -f -p 9100'";
     site.sh(0, &format!("docker run -d --name server --network host nginx {servers}"))?;
     start_dns(site, "server", "--port=9153")?;
@@ -179,7 +182,7 @@ fn gateway(site: &ComposeLab) -> Result<()> {
     site.prints(0, &query("subnet", "@10.61.0.1 subnet"), "10.61.0.")?;
     site.prints(0, "overlay explain subnet 10.61.0.1 9100", "reaches")?;
     site.prints(0, "! overlay explain subnet 10.61.0.1 9101", "overlay.publish")?;
-    site.sh(0, "docker network connect later subnet; docker network connect closed subnet")?;
+    site.sh(0, "docker network connect other subnet; docker network connect closed subnet")?;
     site.prints(0, &fetch("subnet", "10.64.0.1"), "host")?;
     site.sh(0, &format!("! {}", fetch("subnet", "10.65.0.1")))?;
     let rule = "INPUT -i docker_gwbridge -p tcp --dport 9100 -j REJECT";
@@ -196,13 +199,8 @@ fn gateway(site: &ComposeLab) -> Result<()> {
 
 /// A program on the host connects to the fixed address of a container. Nobody else gains that access.
 fn host_client(site: &ComposeLab) -> Result<()> {
-    create_networks(site)?;
-    site.sh(0, "docker network create --subnet 10.63.0.0/24 control; ip route add 10.66.0.0/16 dev eth0")?;
-    site.sh(
-        0,
-        &format!("{CREATE} --subnet 10.64.0.0/24 other; {CREATE} --subnet 10.65.0.0/24 --internal closed"),
-    )?;
-    site.sh(0, &format!("{CREATE} --subnet 10.66.0.0/24 routed"))?;
+    create_with_controls(site)?;
+    site.sh(0, &format!("ip route add 10.66.0.0/16 dev eth0; {CREATE} --subnet 10.66.0.0/24 routed"))?;
     let start = |network: &str, ip: &str| {
         site.sh(
             0,
