@@ -1,5 +1,6 @@
 //! Provides for the DNS server, which is a process of its own: its device, its zone, and its start.
 
+mod driver_file;
 mod notes;
 mod projects;
 mod redirects;
@@ -19,7 +20,8 @@ use overlay_dns::{Attached, LOG_FILE, Program, ZONE_FILE, Zone};
 use overlay_host::tap;
 use overlay_model::{
     config::DnsSection,
-    paths::{Paths, RUN_DIR},
+    links::LinksByContainer,
+    paths::{Paths, RUN_DIR, state::DOCKER_LINKS},
     problem::{Problem, ProblemCode},
     tables::{
         Ifindex,
@@ -29,7 +31,7 @@ use overlay_model::{
 use overlay_util::files;
 use tokio::process::{Child, Command};
 
-use self::{projects::SavedProjects, redirects::Redirects, sandboxes::Sandboxes};
+use self::{driver_file::DriverFile, projects::SavedProjects, redirects::Redirects, sandboxes::Sandboxes};
 use super::{edge::HostNetwork, endpoints::Bindings};
 
 /// How long systemd has to start the server's unit, which outlives the agent's. After that, the agent starts the server.
@@ -46,6 +48,7 @@ pub(super) struct Dns {
     config: DnsSection,
     program: Option<Program>,
     projects: SavedProjects,
+    links: DriverFile<LinksByContainer>,
     /// The state that the zone was computed from, and the hash of the file.
     written: Option<(Revision, u64)>,
     /// Whether the device or the zone may exist.
@@ -68,6 +71,7 @@ impl Dns {
         Self {
             run_dir: paths.run_dir.clone(),
             projects: SavedProjects::open(&paths.state_dir),
+            links: DriverFile::new(DOCKER_LINKS.at(&paths.state_dir)),
             config,
             program: Program::own().ok(),
             written: None,
@@ -152,7 +156,9 @@ impl Dns {
         let path = self.run_dir.join(ZONE_FILE);
         let written = self.written.filter(|_| path.exists());
         let has_new_sandboxes = self.sandboxes.sync(bindings)?;
-        if !self.projects.read_dockers()
+        let has_new_projects = self.projects.read_dockers();
+        if !self.links.read()
+            && !has_new_projects
             && !has_new_sandboxes
             && let Some(current) = written.filter(|(revision, _)| *revision == state.revision())
         {
@@ -166,6 +172,7 @@ impl Dns {
         let mut zone = Zone::of(state, attached);
         (zone.program, zone.resolv_conf) = (self.program.clone(), self.config.resolv_conf.clone());
         zone.set_sandboxes(state, self.sandboxes.all());
+        zone.set_links(state, &self.links.content);
         self.projects.update(state);
         zone.project_names =
             self.projects.all.iter().map(|(name, it)| (name.clone(), it.names.clone())).collect();

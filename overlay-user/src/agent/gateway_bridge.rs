@@ -25,8 +25,8 @@ use overlay_model::{
 };
 use overlay_util::words::quoted;
 
-pub(super) use self::routes::bridged_addresses;
-use super::{edge::HostNetwork, endpoints::Bindings, health::WatchedCounter};
+pub(super) use self::routes::{bridged_addresses, unrouted_note};
+use super::{edge::HostNetwork, endpoints::Bindings, health::WatchedCounter, host_routes::HostRoutes};
 
 /// How long a note stays after its counter was found to have risen.
 const LIFETIME: Duration = Duration::from_mins(5);
@@ -38,10 +38,19 @@ struct Container {
     ports: BridgedPorts,
     unanswered_queries: WatchedCounter,
     gateway: BridgedGateway,
-    /// The gateways that stand for the host; `None` until the table is installed.
-    gateways: Option<BTreeSet<Ipv4Addr>>,
+    /// `None` until the table is installed.
+    installed: Option<ToHost>,
     forwarded: Unmasqueraded,
     unmasqueraded: WatchedCounter,
+}
+
+/// How a container connects to its host.
+#[derive(PartialEq, Eq)]
+struct ToHost {
+    /// The gateways that stand for the host.
+    gateways: BTreeSet<Ipv4Addr>,
+    /// The container's addresses to which the host has a route.
+    routed: BTreeSet<Ipv4Addr>,
 }
 
 #[derive(Default)]
@@ -65,6 +74,7 @@ impl GatewayBridge {
         mut sandboxes: BTreeMap<PathBuf, Sandbox>,
         bindings: &Bindings,
         state: &State,
+        routes: &HostRoutes,
         host: &dyn HostNetwork,
     ) {
         self.ipv6_note = ipv6::note(state, host).await;
@@ -72,7 +82,7 @@ impl GatewayBridge {
         self.pending.retain(|id, _| bindings.get(id).is_some());
         self.failures.retain(|id, _| bindings.get(id).is_some());
         sandboxes.retain(|path, sandbox| {
-            let is_outdated = |it: &Container| it.gateways != Some(gateways(sandbox, state));
+            let is_outdated = |it: &Container| it.installed != Some(ToHost::of(sandbox, state, routes));
             let is_due = self.containers.get(path).is_none_or(|it| it.as_ref().is_some_and(is_outdated))
                 || endpoints(sandbox).any(|id| self.pending.contains_key(&id));
             // Docker creates an empty file, and then mounts the namespace on it.
@@ -86,7 +96,7 @@ impl GatewayBridge {
             let pending: BTreeMap<_, _> =
                 endpoints(&sandbox).filter_map(|id| self.pending.remove_entry(&id)).collect();
             let ports = pending.values().flatten().copied().collect();
-            if let Err(error) = self.install(&path, &sandbox, bridge, &ports, state).await {
+            if let Err(error) = self.install(&path, &sandbox, bridge, &ports, state, routes).await {
                 tracing::warn!(path = %path.display(), %error, "cannot install the tables in a container");
                 self.failures.extend(pending.into_keys().map(|id| (id, error.to_string())));
             } else if !ports.is_empty() {
@@ -102,6 +112,7 @@ impl GatewayBridge {
         bridge: Ipv4Net,
         ports: &BTreeSet<NodePort>,
         state: &State,
+        routes: &HostRoutes,
     ) -> anyhow::Result<()> {
         let container = self.containers.entry(path.to_owned()).or_default();
         if let (None, Some(endpoint)) = (&container, endpoints(sandbox).next()) {
@@ -109,9 +120,8 @@ impl GatewayBridge {
         }
         let Some(container) = container else { return Ok(()) };
         // A failure is not repeated. `status` then notes the packets that the gateway refuses.
-        if let Err(error) =
-            container.gateway.install(container.gateways.insert(gateways(sandbox, state)), bridge.addr())
-        {
+        let ToHost { gateways, routed } = container.installed.insert(ToHost::of(sandbox, state, routes));
+        if let Err(error) = container.gateway.install(gateways, routed, bridge.addr()) {
             tracing::warn!(path = %path.display(), %error, "the gateway of a container does not lead to the host");
         }
         if !ports.is_empty() {
@@ -186,7 +196,7 @@ impl Container {
             ports: BridgedPorts::open(socket.try_clone()?),
             unanswered_queries: from_zero(),
             gateway: BridgedGateway::open(socket.try_clone()?),
-            gateways: None,
+            installed: None,
             forwarded: Unmasqueraded::install(socket, gateway)?,
             unmasqueraded: from_zero(),
         })
@@ -219,10 +229,15 @@ fn bridged_endpoints<'c>(
     known.filter(|(_, network)| !(network.internal || network.egress))
 }
 
-/// The gateways that stand for the host in a container.
-fn gateways(sandbox: &Sandbox, state: &State) -> BTreeSet<Ipv4Addr> {
-    let all = state.cluster().into_iter().flat_map(|cluster| bridged_endpoints(sandbox, cluster));
-    all.flat_map(|(_, network)| &network.gateways).filter_map(ipv4).collect()
+impl ToHost {
+    fn of(sandbox: &Sandbox, state: &State, routes: &HostRoutes) -> Self {
+        let all = || state.cluster().into_iter().flat_map(|cluster| bridged_endpoints(sandbox, cluster));
+        let addresses = all().flat_map(|(endpoint, _)| &endpoint.ips);
+        Self {
+            gateways: all().flat_map(|(_, network)| &network.gateways).filter_map(ipv4).collect(),
+            routed: addresses.filter(|ip| routes.is_bridged(**ip)).filter_map(ipv4).collect(),
+        }
+    }
 }
 
 const fn ipv4(ip: &IpAddr) -> Option<Ipv4Addr> {

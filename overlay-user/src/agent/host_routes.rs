@@ -102,6 +102,11 @@ impl HostRoutes {
         }
     }
 
+    /// Whether the host has a route to a container's address through Docker's gateway bridge.
+    pub(super) fn is_bridged(&self, ip: IpAddr) -> bool {
+        self.bridged.iter().any(|route| route.to.addr() == ip)
+    }
+
     /// Installs the routes of the networks with `endpoint_routes` if they changed.
     pub(super) async fn sync_endpoints(
         &mut self,

@@ -86,12 +86,6 @@ pub(super) fn targets(
 /// Whether a policy may deny some clients. It would take every client of the proxy for the host.
 fn needs_client_address(cluster: &Cluster, server: &Endpoint) -> bool {
     let mut enforced = cluster.policies.values().filter(|policy| !policy.audit);
-    has_ingress_rules(cluster, server)
+    cluster.has_ingress_rules(server)
         || enforced.any(|policy| policy.denies() && !policy.egress.deny.is_empty())
-}
-
-/// Whether an enforced policy restricts the clients of a server.
-pub(super) fn has_ingress_rules(cluster: &Cluster, server: &Endpoint) -> bool {
-    let mut enforced = cluster.policies.values().filter(|policy| !policy.audit && !policy.ingress.is_empty());
-    enforced.any(|policy| policy.network == server.network && policy.subjects.restricts(cluster, server))
 }

@@ -8,6 +8,7 @@ mod ipv6_clients;
 mod manual;
 mod notes;
 mod outages;
+mod placement;
 mod podman;
 mod published;
 mod readme;
@@ -104,6 +105,12 @@ impl ComposeLab {
             ensure!(printed.contains(text), "it prints {printed:?}");
             Ok(())
         })
+    }
+
+    /// The IPv4 address of a container that is in one network.
+    fn address(&self, host: usize, container: &str) -> Result<String> {
+        let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+        Ok(self.sh(host, &format!("docker inspect -f '{format}' {container}"))?.trim().to_owned())
     }
 
     /// Starts a container of podman on the second host.

@@ -181,8 +181,19 @@ impl Names {
         own_names.is_some_and(|names| names.contains(name))
     }
 
-    /// The addresses of the best hosts with a name: those in the client's project, then by network, then by kind.
+    /// A link hides another container with that name while its target runs, as in Docker's resolver.
     fn addresses(&self, client: &Client, name: &str, only: Option<&str>) -> Option<Vec<IpAddr>> {
+        client
+            .links
+            .get(name)
+            .map(String::as_str)
+            .into_iter()
+            .chain([name])
+            .find_map(|name| self.best_addresses(client, name, only))
+    }
+
+    /// The addresses of the best hosts with a name: those in the client's project, then by network, then by kind.
+    fn best_addresses(&self, client: &Client, name: &str, only: Option<&str>) -> Option<Vec<IpAddr>> {
         let networks =
             self.networks(client).filter(|(network, _)| only.is_none_or(|only| network.name == only));
         let (mut best, mut ips) = (None, Vec::new());

@@ -217,8 +217,9 @@ impl Server {
 
     /// A name in a bridge of the container wins over that name in another project.
     fn may_be_shadowed(&self, client: &Client, request: &Request) -> bool {
-        client.has_foreign_network
-            && request.bare_name().is_some_and(|name| !self.names.is_of_project(client, &name))
+        let is_own =
+            |name: &str| self.names.is_of_project(client, client.links.get(name).map_or(name, |it| it));
+        client.has_foreign_network && request.bare_name().is_some_and(|name| !is_own(&name))
     }
 
     /// Whether Docker's resolver may get a query. It asks the host's resolvers from the host, where no policy applies, but it asks

@@ -98,6 +98,19 @@ fn the_own_project_wins_and_then_a_service() {
 }
 
 #[test]
+fn a_link_is_an_alias_for_one_client() {
+    let (server, mut zone) = (&mut server(), zone());
+    let links = [("mysql", "db"), ("web", "db"), ("db", "stopped")];
+    zone.clients.get_mut(&1).expect("a client").links = links.map(|(a, b)| (a.into(), b.into())).into();
+    server.set_zone(zone, Instant::now());
+    for name in ["MySQL.", "mysql.internal.", "mysql.blue.", "web.", "db."] {
+        assert_eq!(addresses(ask(server, 1, name)), "10.1.0.2", "{name}");
+    }
+    assert_eq!(addresses(ask(server, 2, "web.")), "10.1.0.5");
+    assert_eq!(addresses(ask(server, 2, "mysql.")), "");
+}
+
+#[test]
 fn a_network_that_has_not_asked_for_dns_keeps_dockers_answers() {
     let (server, mut zone) = (&mut server(), zone());
     let client = zone.clients.get_mut(&2).expect("a client");

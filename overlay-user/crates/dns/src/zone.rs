@@ -11,6 +11,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use overlay_model::links::Links;
 use serde::{Deserialize, Serialize};
 
 pub use self::build::Attached;
@@ -112,6 +113,8 @@ pub(crate) struct Client {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) only_adding: Vec<String>,
     pub(crate) project: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Links::is_empty")]
+    pub(crate) links: Links,
     /// Its runtime's names for networks, each with the name in the cluster.
     pub(crate) domains: Vec<(String, String)>,
     /// The resolvers that it has instead of the host's.

@@ -10,6 +10,7 @@ mod inspect;
 mod locks;
 mod membership;
 mod networks;
+mod peers;
 mod plugins;
 mod socket;
 mod specs;

@@ -109,7 +109,7 @@ pub(super) fn of(container: &Container, place: &Place<'_>) -> (Identity, Vec<Pro
     aliases.extend(Some(container.name.clone()).filter(|name| *name != shortened(name)));
     let own = container.own_labels.iter().flatten().filter(|(key, _)| !key.starts_with("overlay."));
     let mut identity = Identity {
-        container: Some(container.id.chars().take(12).collect()),
+        container: Some(container.short_id()),
         compose: container.compose.clone(),
         aliases,
         domain: place

@@ -3,6 +3,7 @@
 
 mod allocated;
 mod leadership;
+mod links;
 mod lost;
 mod managers;
 mod mesh;

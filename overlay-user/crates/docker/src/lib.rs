@@ -17,6 +17,7 @@ mod agent_config;
 mod agent_status;
 mod child;
 mod cluster_key;
+mod compose_file;
 #[cfg(feature = "decoders")]
 pub mod decoders;
 mod diagnosis;

@@ -3,6 +3,7 @@
 mod containers;
 mod discovery;
 mod labels;
+mod placement;
 mod projects;
 mod proxies;
 mod table;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use overlay_api::types::{EndpointInfo, NetworkInfo};
+use overlay_host::firewall::GATEWAY_BRIDGE;
 use overlay_model::{
     cluster::prefixes_overlap,
     problem::{Problem, ProblemCode},
@@ -23,6 +25,7 @@ use serde_json::Value;
 use self::table::{DAEMON, DOCKERS, NETWORK, Row, Treatment};
 pub(super) use self::{
     containers::is_unlabelled_router,
+    placement::may_lack_link,
     table::{HOST_BINDING, ICC, INTERFACE_PREFIX},
 };
 use super::{
@@ -31,7 +34,6 @@ use super::{
     options::boolean,
     snapshot::HostView,
     store::{Content, Network},
-    unenforced::GATEWAY_BRIDGE,
     wire::GENERIC,
 };
 
@@ -93,6 +95,8 @@ pub(super) struct Reviewed<'r> {
     pub(super) scope: Scope,
     /// The cluster's IDs of the endpoints whose packets anti-spoofing has recently dropped.
     pub(super) spoofing: BTreeSet<&'r String>,
+    /// The names that each endpoint has recently failed to resolve, by the endpoint's ID in the cluster.
+    pub(super) failed_lookups: BTreeMap<&'r String, Vec<&'r String>>,
 }
 
 impl Reviewed<'_> {
@@ -100,11 +104,13 @@ impl Reviewed<'_> {
         self.stored.networks.iter().filter_map(|(id, stored)| Some((self.view.networks.get(id)?, stored)))
     }
 
-    /// `endpoints` are those of the cluster, if a Compose project has created a network or a backend lacks its proxy.
+    /// `endpoints` are those of the cluster, if a Compose project has created a network or a container lacks a local peer.
     pub(super) fn findings(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
         let mut all = self.of_containers();
         all.extend(self.misplaced_labels());
         all.extend(self.remote_proxies(endpoints));
+        all.extend(self.remote_host_ports(endpoints));
+        all.extend(self.unknown_links());
         for (spec, stored) in self.networks() {
             all.extend(self.of_network(spec, stored));
         }

@@ -1,5 +1,6 @@
 //! Finds what a container has that policies do not act on: interfaces of other drivers, and labels meant for a service.
 
+use overlay_host::firewall::GATEWAY_BRIDGE;
 use overlay_model::{
     cluster::{PUBLISH_LABEL, policy::Bypass},
     problem::{Problem, ProblemCode},
@@ -12,9 +13,6 @@ use super::{
     jobs::is_like_rule_label,
     store::Content,
 };
-
-/// The network to which Docker attaches a container that no other gives a gateway. The engine does not list it.
-pub(super) const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 
 /// A container's interfaces of other drivers. `is_ours` tells our networks by name.
 pub(super) fn bypasses(

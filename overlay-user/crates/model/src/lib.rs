@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod config;
 pub mod datapath;
 mod deprecated;
+pub mod links;
 pub mod multicast;
 pub mod names;
 pub mod nat;

@@ -7,12 +7,13 @@ use overlay_model::{
     projects::{Projects, merge},
     tables::state::State,
 };
-use overlay_util::state_file::{StateFile, read_bytes};
+use overlay_util::state_file::StateFile;
+
+use super::driver_file::DriverFile;
 
 pub(super) struct SavedProjects {
     file: StateFile,
-    dockers_file: StateFile,
-    dockers: Projects,
+    dockers: DriverFile<Projects>,
     pub(super) all: Projects,
 }
 
@@ -20,18 +21,17 @@ impl SavedProjects {
     pub(super) fn open(state_dir: &Path) -> Self {
         let file = PROJECT_NAMES.at(state_dir);
         let all = file.read(parse).ok().flatten().unwrap_or_default();
-        Self { file, dockers_file: DOCKER_PROJECTS.at(state_dir), dockers: Projects::new(), all }
+        Self { file, dockers: DriverFile::new(DOCKER_PROJECTS.at(state_dir)), all }
     }
 
     /// Reads the driver's file, and returns whether it has changed.
     pub(super) fn read_dockers(&mut self) -> bool {
-        let text = read_bytes(self.dockers_file.path()).ok().flatten().unwrap_or_default();
-        std::mem::replace(&mut self.dockers, parse(&text).unwrap_or_default()) != self.dockers
+        self.dockers.read()
     }
 
     pub(super) fn update(&mut self, state: &State) {
         let Some(cluster) = state.cluster() else { return };
-        let all = merge(self.dockers.clone(), cluster, state.node_name(), &self.all);
+        let all = merge(self.dockers.content.clone(), cluster, state.node_name(), &self.all);
         if all != self.all
             && let Err(error) = self.file.write(&serde_json::to_vec(&all).unwrap_or_default())
         {

@@ -10,23 +10,36 @@ use std::{
 };
 
 use overlay_dns::Sandbox;
-use overlay_model::tables::state::State;
+use overlay_model::{
+    cluster::{Cluster, Endpoint},
+    problem::{Problem, ProblemCode},
+    tables::state::State,
+};
+use overlay_util::words::list;
 
-use super::{bridged_endpoints, uses_bridge};
-use crate::agent::ipv6_ports::has_ingress_rules;
+use super::{bridged_endpoints, container_name, uses_bridge};
+use crate::agent::host_routes::HostRoutes;
 
-/// The addresses of those containers. Policies do not apply on the bridge, so a container with ingress rules gets no route.
+/// The endpoints that should have a route. Policies do not apply on the bridge, so a container with ingress rules gets none.
+fn open_endpoints<'s>(
+    cluster: &'s Cluster,
+    sandboxes: &'s BTreeMap<PathBuf, Sandbox>,
+) -> impl Iterator<Item = &'s Endpoint> {
+    let all = sandboxes.values().flat_map(|sandbox| bridged_endpoints(sandbox, cluster));
+    all.filter(|(_, network)| !network.host)
+        .map(|(endpoint, _)| endpoint)
+        .filter(|endpoint| uses_bridge(endpoint) && !cluster.has_ingress_rules(endpoint))
+}
+
+/// The IPv4 addresses of those endpoints.
 pub(in crate::agent) fn bridged_addresses(
     state: &State,
     sandboxes: &BTreeMap<PathBuf, Sandbox>,
 ) -> BTreeSet<IpAddr> {
     let Some(cluster) = state.cluster() else { return BTreeSet::new() };
-    let all = sandboxes.values().flat_map(|sandbox| bridged_endpoints(sandbox, cluster));
-    let open = all.filter(|(endpoint, network)| {
-        !network.host && uses_bridge(endpoint) && !has_ingress_rules(cluster, endpoint)
-    });
+    let open = open_endpoints(cluster, sandboxes);
     let mut addresses: BTreeSet<_> =
-        open.flat_map(|(endpoint, _)| endpoint.ips.iter().copied()).filter(IpAddr::is_ipv4).collect();
+        open.flat_map(|endpoint| endpoint.ips.iter().copied()).filter(IpAddr::is_ipv4).collect();
     if !addresses.is_empty() {
         // Networks may overlap, and either container with such an address could answer.
         let local = state.bindings().filter_map(|(id, _)| cluster.endpoints.get(id));
@@ -36,4 +49,22 @@ pub(in crate::agent) fn bridged_addresses(
         }
     }
     addresses
+}
+
+/// Names the containers that should have a route, and have none.
+pub(in crate::agent) fn unrouted_note(
+    state: &State,
+    sandboxes: &BTreeMap<PathBuf, Sandbox>,
+    routes: &HostRoutes,
+) -> Option<Problem> {
+    let lacks_route =
+        |endpoint: &&Endpoint| endpoint.ips.iter().any(|ip| ip.is_ipv4() && !routes.is_bridged(*ip));
+    let unrouted = open_endpoints(state.cluster()?, sandboxes).filter(lacks_route);
+    let names: BTreeSet<_> = unrouted.filter_map(|endpoint| container_name(&endpoint.id(), state)).collect();
+    let message = format!(
+        "unlike on a bridge, this host has no route to {}, because another route or container already has the address",
+        list(&names)
+    );
+    let fix = "if a program on the host connects to that address, give the network another subnet";
+    (!names.is_empty()).then(|| Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix))
 }

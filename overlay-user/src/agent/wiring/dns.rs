@@ -57,6 +57,7 @@ impl Part for DnsServer {
         }
         health.update(ProblemCode::Dns, problems);
         dns.redirects.sync(state, endpoints.bindings()).await;
-        agent.gateway_bridge.sync(dns.sandboxes.all(), endpoints.bindings(), state, &*agent.host).await;
+        let (sandboxes, routes) = (dns.sandboxes.all(), &agent.host_routes);
+        agent.gateway_bridge.sync(sandboxes, endpoints.bindings(), state, routes, &*agent.host).await;
     }
 }

@@ -7,7 +7,7 @@ use overlay_model::{
 use overlay_util::words::list;
 
 use super::Agent;
-use crate::agent::{direct, health::Source, report};
+use crate::agent::{direct, gateway_bridge::unrouted_note, health::Source, report};
 
 /// Gives each message a code and the code's remedy.
 fn extended(code: ExtendedCode, messages: impl IntoIterator<Item = String>) -> impl Iterator<Item = Finding> {
@@ -59,6 +59,7 @@ impl Agent {
             self.label_ports.iter().cloned().chain(self.unannounced_ports()).chain(self.ports_without_ipv6());
         let services: Vec<_> = ports
             .chain(self.gateway_bridge.port_notes(state))
+            .chain(unrouted_note(state, &self.dns.sandboxes.all(), &self.host_routes))
             .map(Finding::from)
             .chain(extended(ExtendedCode::AmbiguousBackend, report::ambiguous_backends(state)))
             .collect();

@@ -241,7 +241,16 @@ impl Client<'_> {
         Ok(Explanation { stages, ..Explanation::new(self.from.to_owned(), self.name.to_owned(), cause) })
     }
 
-    /// Compose tells Docker of a link only if its target runs on the same host.
+    /// Only the client's resolver knows the alias of a link.
+    async fn resolve_link(&self, to: &str) -> Option<Name> {
+        let is_label =
+            !to.contains(['.', ':', '/']) && !dns::is_domain(to) && self.agents.kubernetes.is_none();
+        let clients = container::local(&self.directory.endpoints, self.from).unwrap_or_default();
+        let client = clients.first().filter(|client| is_label && !client.aliases.is_empty())?;
+        dns::resolve(self.agents, client, to, false, |_| true).await.ok()?.ok()
+    }
+
+    /// The driver may have been unable to read the links from the client's Compose file.
     fn may_be_link(&self, to: &str) -> Result<bool> {
         let clients = container::local(&self.directory.endpoints, self.from)?;
         let is_of_compose = clients.iter().flat_map(|client| &client.service).any(|name| name.contains('/'));
@@ -263,6 +272,9 @@ impl Client<'_> {
                     return self.follow_resolver(failure).await;
                 }
             }
+        }
+        if let Some(name) = self.resolve_link(to).await {
+            return self.follow_name(&name.address.to_string(), name).await;
         }
         let Some(node) = dead.first().or(silent.first()).copied() else {
             let may_be_link = self.may_be_link(to)?;

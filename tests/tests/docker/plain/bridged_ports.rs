@@ -179,6 +179,12 @@ fn gateway(site: &ComposeLab) -> Result<()> {
         site.prints(0, &fetch(network, gateway), "host")?;
         site.prints(0, &query(network, &format!("@{gateway} -p 9153 a.test")), ANSWER)?;
     }
+    site.sh(0, "docker run -d --name echo --network host nginx")?;
+    for network in ["control", "subnet"] {
+        let address = site.address(0, network)?;
+        let gateway = format!("{}.1", address.rsplit_once('.').unwrap_or_default().0);
+        site.prints(0, &format!("docker exec {network} busybox wget -qO- http://{gateway}"), &address)?;
+    }
     site.prints(0, &query("subnet", "@10.61.0.1 subnet"), "10.61.0.")?;
     site.prints(0, "overlay explain subnet 10.61.0.1 9100", "reaches")?;
     site.prints(0, "! overlay explain subnet 10.61.0.1 9101", "overlay.publish")?;
@@ -218,6 +224,7 @@ fn host_client(site: &ComposeLab) -> Result<()> {
         site.prints(0, &fetch(ip), network)?;
     }
     let (server, has_route) = (fetch("10.61.0.9"), "ip route show 10.61.0.9 | wc -l");
+    site.reports(0, r#"this host has no route to \"routed\","#)?;
     site.sh(
         0,
         "test -z \"$(ip route show 10.65.0.9; ip route show 10.66.0.9)\"; ip route delete 10.66.0.0/16",
@@ -250,6 +257,8 @@ fn host_client(site: &ComposeLab) -> Result<()> {
         "overlay policy add closed --network net-10-61-0-0-24 --for endpoint:subnet --allow-from none",
     )?;
     site.prints(0, has_route, "0")?;
+    site.sh(0, "docker run -d --network host nginx")?;
+    site.prints(0, "docker exec subnet busybox timeout 2 busybox wget -qO- http://10.61.0.1", " 172.")?;
     site.sh(0, &format!("! {server} && overlay policy delete closed"))?;
     site.prints(0, &server, "subnet")?;
     site.hosts.stop_agent(0)?;

@@ -47,12 +47,7 @@ fn up(site: &ComposeLab, file: &str) -> Result<String> {
     };
     map_parallel(&[(0, "web"), (1, "db")], 2, start).into_iter().collect::<Result<Vec<_>>>()?;
     site.prints(0, "docker exec shop-web-1 sh -c '(echo PING; sleep 0.3) | timeout 2 nc db 6379'", "PONG")?;
-    address(site, 1, "shop-db-1")
-}
-
-fn address(site: &ComposeLab, host: usize, container: &str) -> Result<String> {
-    let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
-    Ok(site.sh(host, &format!("docker inspect -f '{format}' {container}"))?.trim().to_owned())
+    site.address(1, "shop-db-1")
 }
 
 /// Unlike `prints`, this allows one attempt.
@@ -76,9 +71,9 @@ fn names(site: &ComposeLab) -> Result<()> {
 
     site.sh(1, "docker run -d --name cache --network shop_default redis")?;
     site.sh(0, "docker network create own; docker network connect own shop-web-1")?;
-    site.prints(0, &format!("{LOOKUP} cache"), &address(site, 1, "cache")?)?;
+    site.prints(0, &format!("{LOOKUP} cache"), &site.address(1, "cache")?)?;
     site.sh(0, "docker run -d --name cache --network own redis")?;
-    site.prints(0, &format!("{LOOKUP} cache"), &address(site, 0, "cache")?)?;
+    site.prints(0, &format!("{LOOKUP} cache"), &site.address(0, "cache")?)?;
 
     site.sh(0, "docker compose up -d --force-recreate web")?;
     site.prints(0, &format!("{DIG} db | wc -l"), "2")?;
@@ -206,7 +201,7 @@ fn subnet(site: &ComposeLab) -> Result<()> {
     gives(site, &format!("{RUN} nginx getent hosts db"), &db)?;
 
     site.sh(0, "docker compose up -d")?;
-    let local = address(site, 0, "shop-db-1")?;
+    let local = site.address(0, "shop-db-1")?;
     site.prints(0, &format!("echo only $({DIG} db)."), &format!("only {local}."))?;
     site.sh(0, "docker compose down; docker compose -p staging up -d --no-deps web")?;
     ensure!(site.sh(0, "docker exec staging-web-1 getent hosts db").is_err(), "staging resolves production");
@@ -225,9 +220,7 @@ fn one_interface(site: &ComposeLab) -> Result<()> {
 /// The manual's override also leaves out services that have replicas, or that share a network namespace.
 fn placement(site: &ComposeLab) -> Result<()> {
     let others = "services:\n  worker: { image: nginx, network_mode: 'service:db' }\n  pool: { image: nginx, deploy: { replicas: 2 } }\n";
-    let file = two_line_example()
-        .replace("services:\n", others)
-        .replace("depends_on: [db]", "links: ['db:mysql', 'db:mysql.shop.test']");
+    let file = two_line_example().replace("services:\n", others);
     let [elsewhere] = blocks(&section(&page("docs/guides/docker.md"), "## Place services"));
     site.write_compose(&file)?;
     fs::write(
@@ -237,10 +230,7 @@ fn placement(site: &ComposeLab) -> Result<()> {
     site.sh(1, "docker compose up -d db worker pool")?;
     site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d")?;
     gives(site, "echo only $(docker ps --format '{{.Names}}').", "only shop-web-1.")?;
-    site.prints(0, &format!("{DIG} pool | wc -l"), "2")?;
-    ["mysql", "mysql.shop.test"].into_iter().try_for_each(|alias| {
-        gives(site, &format!("! overlay explain shop/web {alias} 6379 2>&1"), "add it to the `aliases`")
-    })
+    site.prints(0, &format!("{DIG} pool | wc -l"), "2")
 }
 
 fn outages(site: &ComposeLab) -> Result<()> {

@@ -13,6 +13,7 @@ use overlay_model::{
         Cluster, Endpoint, EndpointId, Protocol, check_dns_name,
         policy::{Direction, Peer, Ports, Rule, STARTING_LABEL},
     },
+    links::{Links, LinksByContainer},
     tables::{policy::PolicyId, state::State},
 };
 
@@ -48,6 +49,7 @@ impl Zone {
                     networks: visible(cluster, endpoint, &endpoints).into_iter().map(index).collect(),
                     only_adding: Vec::new(),
                     project: endpoint.compose().map(|compose| compose.project.as_str().into()),
+                    links: Links::new(),
                     domains: endpoints.iter().filter_map(|endpoint| domain(endpoint)).collect(),
                     own_resolvers: endpoint.identity.iter().flat_map(|own| own.resolvers.clone()).collect(),
                     has_next_resolver: endpoint.identity.as_ref().is_some_and(|own| own.has_next_resolver),
@@ -65,6 +67,18 @@ impl Zone {
             }
         }
         zone
+    }
+
+    /// Gives each client the links of its container.
+    pub fn set_links(&mut self, state: &State, links: &LinksByContainer) {
+        let Some(cluster) = state.cluster().filter(|_| !links.is_empty()) else { return };
+        for (id, _) in state.bindings() {
+            let container = cluster.endpoints.get(id).and_then(|it| it.identity.as_ref()?.container.as_ref());
+            let client = state.bound(id).and_then(|port| self.clients.get_mut(&port.0));
+            if let Some((client, links)) = client.zip(container.and_then(|it| links.get(it))) {
+                client.links.clone_from(links);
+            }
+        }
     }
 
     /// Adds the sandboxes, of which only the endpoints are set.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use overlay_api::types::{AddressPool, FreeSubnetRequest};
+use overlay_host::firewall::GATEWAY_BRIDGE;
 use overlay_model::cluster::prefixes_overlap;
 use tokio::time::timeout;
 
@@ -15,7 +16,6 @@ use crate::{
     agent::{AgentApi, AgentError},
     store::Network,
     subnets::bridge_subnets,
-    unenforced::GATEWAY_BRIDGE,
 };
 
 /// The start of a container waits for the bridge.

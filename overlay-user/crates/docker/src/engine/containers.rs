@@ -199,6 +199,10 @@ impl Container {
         self.own_labels = Some(own);
     }
 
+    pub(crate) fn short_id(&self) -> String {
+        self.id.chars().take(SHORT_ID).collect()
+    }
+
     pub(crate) fn compose_label(&self, key: &str) -> Option<&str> {
         self.all_labels.get(&format!("{COMPOSE}{key}")).map(String::as_str)
     }
@@ -209,6 +213,10 @@ impl Container {
             .unwrap_or_default()
             .split_terminator(',')
             .filter_map(|it| it.split(':').next())
+    }
+
+    pub(crate) fn depends_on(&self, service: &str) -> bool {
+        self.dependencies().any(|it| it.eq_ignore_ascii_case(service))
     }
 
     pub(crate) fn attachment(&self, endpoint: &str) -> Option<&Attachment> {

@@ -5,9 +5,8 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use bollard::models::{ContainerInspectResponse, HostConfig};
 use overlay_api::types::PortPublish;
 use overlay_common::MacAddr;
-use overlay_model::projects::SHORT_ID;
 
-use super::{Container, Dockerd, EngineError};
+use super::{Container, Dockerd, EngineError, peers::Peers};
 
 const HTTP_PORTS: [&str; 2] = ["80/tcp", "443/tcp"];
 const VIRTUAL_HOST_VARIABLES: [&str; 2] = ["VIRTUAL_HOST", "VIRTUAL_HOST_MULTIPORTS"];
@@ -31,6 +30,7 @@ pub(crate) struct Settings {
     pub(crate) has_virtual_host: bool,
     /// Whether `--sysctl` makes it a router.
     pub(crate) forwards: bool,
+    pub(crate) peers: Peers,
     /// The path of its network namespace.
     pub(crate) netns: Option<PathBuf>,
     /// By the engine's identifiers of its endpoints.
@@ -65,8 +65,11 @@ impl Dockerd {
 impl Settings {
     pub(super) fn of(container: &Container, found: ContainerInspectResponse) -> Self {
         let (config, host) = (found.config.unwrap_or_default(), found.host_config.unwrap_or_default());
-        let implied = [Some(container.id.chars().take(SHORT_ID).collect()), config.hostname];
+        let implied = [Some(container.short_id()), config.hostname];
         let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let links: Vec<_> = networks.values().flat_map(|own| own.links.iter().flatten().cloned()).collect();
+        let [extra_hosts, env] = [&host.extra_hosts, &config.env].map(|it| it.as_deref().unwrap_or_default());
+        let peers = Peers::of(container, &links, extra_hosts, env);
         let attachments = networks.into_values().filter_map(|own| {
             let mut aliases = Vec::new();
             for alias in own.aliases.into_iter().flatten().chain(implied.iter().flatten().cloned()) {
@@ -88,6 +91,7 @@ impl Settings {
         let (resolv_conf, _ignored_lines) = resolv_conf::Config::parse_with_errors(&file);
         let pid = found.state.and_then(|state| state.pid).filter(|pid| *pid != 0);
         Self {
+            peers,
             netns: pid.map(|pid| format!("/proc/{pid}/ns/net").into()),
             has_ndots: !file.is_empty() && resolv_conf.ndots > 0
                 || host.dns_options.iter().flatten().any(|option| option.starts_with("ndots:")),

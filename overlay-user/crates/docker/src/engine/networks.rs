@@ -8,11 +8,10 @@ use std::{
 use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
 use ipnet::IpNet;
 
+use overlay_host::firewall::GATEWAY_BRIDGE;
+
 use super::{Dockerd, EngineError, containers::PROJECT_LABEL, specs::STACK_LABEL};
-use crate::{
-    options::{DOCKER_VNIS, Options},
-    unenforced::GATEWAY_BRIDGE,
-};
+use crate::options::{DOCKER_VNIS, Options};
 
 /// The networks by ID. A worker has only those that its containers use.
 pub(crate) type Networks = BTreeMap<String, NetworkSpec>;

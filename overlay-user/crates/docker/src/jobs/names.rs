@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use overlay_api::types::{EndpointInfo, EndpointLabels, NetworkInfo};
 use overlay_model::{
     cluster::check_name,
@@ -12,6 +12,7 @@ use overlay_model::{
 use overlay_util::words::quoted;
 use tokio::time::Instant;
 
+use super::links;
 use crate::{
     agent::{AgentApi, AgentError},
     driver::{Driver, Scope},
@@ -44,6 +45,8 @@ impl Job for Names {
 
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<HostView>) -> Result<Next> {
         let resynced = self.resynced.take().filter(|at| at.elapsed() < RESYNC_INTERVAL);
+        // A container's first DNS query waits for its names, so its links must be saved before them.
+        let links = if driver.scope() == Scope::Cluster { links::save(driver, &turn.view) } else { Ok(()) };
         let ours = driver.agent().networks().await?;
         let stored = driver.read(Content::clone);
         let (desired, mut problems) = plan(&turn.view, &stored, &ours, driver.scope());
@@ -65,6 +68,7 @@ impl Job for Names {
         problems.extend(self.refused.iter().cloned());
         turn.report(problems);
         self.resynced = Some(resynced.unwrap_or_else(Instant::now));
+        links.context("cannot save their links")?;
         // An agent that is starting has no networks yet.
         Ok(if ours.is_empty() && !self.endpoints.is_empty() { Next::Retry } else { Next::OnChange })
     }

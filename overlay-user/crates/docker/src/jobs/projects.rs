@@ -1,10 +1,7 @@
 //! Tells the agent the names of each Compose project, including the services that do not run.
 
 use anyhow::Result;
-use overlay_model::{
-    paths::state::DOCKER_PROJECTS,
-    projects::{Projects, SHORT_ID},
-};
+use overlay_model::{paths::state::DOCKER_PROJECTS, projects::Projects};
 use overlay_util::state_file::read_bytes;
 
 use crate::{
@@ -31,7 +28,7 @@ impl Job for ListProjects {
             container.set_inherited(&images.get(&container.image).cloned().unwrap_or_default());
             let Some(compose) = &container.compose else { continue };
             let project = projects.entry(compose.project.clone()).or_default();
-            project.containers.insert(container.id.chars().take(SHORT_ID).collect());
+            project.containers.insert(container.short_id());
             let services = container.dependencies().chain([compose.service.as_str()]);
             project.names.extend(services.map(str::to_ascii_lowercase));
         }

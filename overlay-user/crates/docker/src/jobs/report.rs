@@ -5,37 +5,63 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::Result;
 use overlay_api::types::Notes;
 use overlay_common::DropReason;
+use overlay_model::problem::Cause;
 use tokio::time::Instant;
 
 use crate::{
     agent::{AgentApi, AgentError},
-    driver::Driver,
-    requests::{Reviewed, is_unlabelled_router},
+    driver::{Driver, Scope},
+    requests::{Reviewed, is_unlabelled_router, may_lack_link},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::HostView,
 };
 
 /// Interval between runs while there are findings. The agent tells neither its restart nor an update of a network.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a container is reported after anti-spoofing has dropped its last packet.
+/// How long a container is reported after its last dropped packet or failed lookup.
 const REPORT_TIME: Duration = Duration::from_mins(5);
+/// The most names that are kept for one endpoint.
+const MAX_FAILED_LOOKUPS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Review {
     /// When anti-spoofing last dropped a packet of each endpoint, by the endpoint's ID in the cluster.
     spoofed: BTreeMap<String, Instant>,
+    /// When each endpoint last failed to resolve a name, by the endpoint's ID and the name.
+    failed_lookups: BTreeMap<(String, String), Instant>,
     /// The position in the agent's flows.
     cursor: u64,
 }
 
 impl Review {
-    async fn read_drops(&mut self, agent: &impl AgentApi) -> Result<(), AgentError> {
+    async fn read_flows(&mut self, agent: &impl AgentApi) -> Result<(), AgentError> {
         let listed = agent.flows(self.cursor).await?;
-        let spoofed = listed.flows.into_iter().filter(|it| it.drop_reason() == Some(DropReason::SpoofedIp));
-        self.spoofed.extend(spoofed.filter_map(|flow| Some((flow.source.endpoint?, Instant::now()))));
+        for flow in listed.flows {
+            let (drop_reason, failure) = (flow.drop_reason(), flow.failure());
+            let Some(endpoint) = flow.source.endpoint else { continue };
+            if drop_reason == Some(DropReason::SpoofedIp) {
+                self.spoofed.insert(endpoint, Instant::now());
+            } else if let (Some(Cause::NotResolved), Some(name)) = (failure, flow.destination.name) {
+                self.add_failed_lookup((endpoint, name));
+            }
+        }
         self.spoofed.retain(|_, at| at.elapsed() < REPORT_TIME);
+        self.failed_lookups.retain(|_, at| at.elapsed() < REPORT_TIME);
         self.cursor = listed.cursor;
         Ok(())
+    }
+
+    fn add_failed_lookup(&mut self, key: (String, String)) {
+        let others = self.failed_lookups.keys().filter(|other| other.0 == key.0 && other.1 != key.1);
+        if others.count() < MAX_FAILED_LOOKUPS {
+            self.failed_lookups.insert(key, Instant::now());
+        }
+    }
+
+    fn failed_lookups(&self) -> BTreeMap<&String, Vec<&String>> {
+        let mut by_endpoint = BTreeMap::<_, Vec<_>>::new();
+        self.failed_lookups.keys().for_each(|(id, name)| by_endpoint.entry(id).or_default().push(name));
+        by_endpoint
     }
 }
 
@@ -47,18 +73,21 @@ impl Job for Review {
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<HostView>) -> Result<Next> {
         let (ours, view, scope) = (&driver.agent().networks().await?, &*turn.view, driver.scope());
         let stored = &driver.read(Clone::clone);
-        let has_router = view.running.iter().any(|container| is_unlabelled_router(container));
-        if has_router {
-            self.read_drops(driver.agent()).await?;
+        let needs_flows = view.running.iter().any(|container| {
+            is_unlabelled_router(container) || scope == Scope::Cluster && may_lack_link(view, container)
+        });
+        if needs_flows {
+            self.read_flows(driver.agent()).await?;
         }
-        let reviewed = Reviewed { view, stored, ours, scope, spoofing: self.spoofed.keys().collect() };
-        let lacks_proxy = reviewed.has_backend_without_proxy();
-        let needs_endpoints = lacks_proxy || reviewed.of_projects().next().is_some();
+        let (spoofing, failed_lookups) = (self.spoofed.keys().collect(), self.failed_lookups());
+        let reviewed = Reviewed { view, stored, ours, scope, spoofing, failed_lookups };
+        let lacks_peer = reviewed.has_backend_without_proxy() || reviewed.names_absent_host_port();
+        let needs_endpoints = lacks_peer || reviewed.of_projects().next().is_some();
         let mut problems =
             reviewed.findings(&if needs_endpoints { driver.agent().endpoints().await? } else { Vec::new() });
         problems
             .extend(driver.snapshot.swarm.current().and_then(|it| reviewed.undiscovered_ports(&it.services)));
-        let is_settled = problems.is_empty() && !has_router && !lacks_proxy;
+        let is_settled = problems.is_empty() && !needs_flows && !lacks_peer;
         let next = if is_settled { Next::OnChange } else { Next::After(POLL_INTERVAL) };
         turn.report(problems);
         Ok(next)

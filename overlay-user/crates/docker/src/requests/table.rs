@@ -19,6 +19,9 @@ pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the h
 pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
 pub(super) const REMOTE_PROXY: &str = "run the proxy and its backends on one host; or give the proxy a backend's DNS name, and remove that backend's proxy settings";
+pub(super) const REMOTE_HOST_PORT: &str = "let the client use the service's name; or replace `ports:` with the label `overlay.publish`, which opens the port on every host";
+pub(super) const UNKNOWN_LINK: &str =
+    "if `links` defines that alias, add it to the `aliases` of the linked service";
 pub(super) const HOST_MODE: &str =
     "the ports work; in `dockerswarm_sd_configs`, use the role `nodes` with that `port`";
 pub(super) const OWN_GATEWAY: &str =
@@ -133,8 +136,10 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "domainname", Honoured, BY_DOCKER;
     "extra_hosts", Honoured, BY_DOCKER;
     "extra_hosts: the gateway", Honoured, "in a new network with `publish` or with only a subnet, it stands for the host; in another network, `status` notes the refused packets";
-    "links", Honoured, "Compose drops the alias of a service that runs on another host; `explain` says to add it to that service's `aliases`";
-    "external_links", Honoured, "Docker applies it to local containers";
+    "extra_hosts: the port of a remote service", Reported(NOTE, &[]), REMOTE_HOST_PORT;
+    "links", Honoured, "the alias resolves to the service on all hosts; the driver reads it from the Compose file";
+    "links: a variable, or no readable file", Reported(NOTE, &[]), UNKNOWN_LINK;
+    "external_links", Honoured, "the alias resolves to the container on any host, as with `--link`";
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";
     "scale", Reported(NOTE, &[]), "in a network with a subnet, a local replica hides the others; with the option `dns`, `NAME.NETWORK.internal` reaches all";
     "dns", Honoured, "in a network with a subnet and the option `dns`, list the gateway first";

@@ -153,6 +153,10 @@ state_files! {
         "The engine's Compose projects with their stopped containers, for the agent's DNS zone.",
         "The driver writes it again.",
         None;
+    DOCKER_LINKS, "docker-links.json", Docker, Unsynced,
+        "The aliases that the containers have through `links` and `--link`, for the agent's DNS zone.",
+        "The driver writes it again, from the Compose files that still exist.",
+        None;
     SWARM_NODE, "swarm.json", Plugin, Single,
         "The identity of the swarm node.",
         "The agent starts only after the Docker engine has responded.",

@@ -253,6 +253,13 @@ impl Cluster {
     pub fn pod_of(&self, endpoint: &Endpoint) -> Option<&Pod> {
         self.pods.get(endpoint.ips.first()?).map(Arc::as_ref)
     }
+
+    /// Whether an enforced policy restricts the clients of a server.
+    pub fn has_ingress_rules(&self, server: &Endpoint) -> bool {
+        let mut enforced =
+            self.policies.values().filter(|policy| !policy.audit && !policy.ingress.is_empty());
+        enforced.any(|policy| policy.network == server.network && policy.subjects.restricts(self, server))
+    }
 }
 
 impl Endpoint {

@@ -1,0 +1,93 @@
+//! The keys of one Compose file that the driver needs, in each form that the Compose specification allows.
+
+use std::{collections::BTreeMap, slice};
+
+use serde::{Deserialize, de::IgnoredAny};
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(super) struct Document {
+    include: Option<Vec<Include>>,
+    services: Option<BTreeMap<String, Option<Service>>>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum Include {
+    Path(String),
+    Long { path: String },
+    Merged { path: Vec<String> },
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Service {
+    links: Option<Vec<String>>,
+    ports: Option<Vec<Port>>,
+    extends: Option<Extends>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum Extends {
+    Service(String),
+    Long { file: Option<String>, service: String },
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum Port {
+    Short(String),
+    Number { published: u16 },
+    Text { published: String },
+    Unpublished(IgnoredAny),
+}
+
+impl Document {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        // A large file may use one anchor in every service. The other limits of the budget stay.
+        let budget = serde_saphyr::budget! { enforce_alias_anchor_ratio: false };
+        let options = serde_saphyr::options! { budget: budget, strict_booleans: true, with_snippet: false };
+        serde_saphyr::from_reader_with_options::<_, Option<Self>>(bytes, options)
+            .ok()
+            .map(Option::unwrap_or_default)
+    }
+
+    pub(super) fn included(&self) -> impl Iterator<Item = &String> {
+        self.include.iter().flatten().flat_map(|include| match include {
+            Include::Path(path) | Include::Long { path } => slice::from_ref(path),
+            Include::Merged { path } => path,
+        })
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = (&String, &Service)> {
+        self.services.iter().flatten().filter_map(|(name, service)| Some((name, service.as_ref()?)))
+    }
+
+    pub(super) fn service(&self, name: &str) -> Option<&Service> {
+        self.services.as_ref()?.get(name)?.as_ref()
+    }
+}
+
+impl Service {
+    /// The service that this one extends, and its file if that is another one.
+    pub(super) fn base(&self) -> Option<(Option<&String>, &String)> {
+        self.extends.as_ref().map(|extends| match extends {
+            Extends::Service(service) => (None, service),
+            Extends::Long { file, service } => (file.as_ref(), service),
+        })
+    }
+
+    pub(super) fn links(&self) -> impl Iterator<Item = &String> {
+        self.links.iter().flatten()
+    }
+
+    /// The single ports that it publishes. A variable counts with its default, as in `${PORT:-8080}`.
+    pub(super) fn host_ports(&self) -> impl Iterator<Item = u16> {
+        let last_number = |text: &str| text.trim_end_matches('}').rsplit([':', '-']).next()?.parse().ok();
+        self.ports.iter().flatten().filter_map(move |port| match port {
+            Port::Short(text) => last_number(text.rsplit_once(':')?.0),
+            Port::Number { published } => Some(*published),
+            Port::Text { published } => last_number(published),
+            Port::Unpublished(_) => None,
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! Reads projects from a temporary directory.
+
+use std::fmt::Write as _;
+
+use proptest::prelude::*;
+use rustix::fs::{CWD, Mode, mkfifoat};
+
+use super::*;
+
+const PLAIN: &str = "# Café\nservices:\n  web:\n    links:\n      - db:mysql\n";
+
+/// Writes the files, and reads those that `label` names.
+fn read(label: &str, files: &[(&str, &[u8])]) -> Project {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::create_dir(dir.path().join("sub")).expect("a directory");
+    mkfifoat(CWD, dir.path().join("fifo"), Mode::RUSR).expect("a FIFO");
+    for (name, bytes) in files {
+        fs::write(dir.path().join(name), bytes).expect("a file");
+    }
+    Project::read(label, dir.path())
+}
+
+fn read_one(bytes: impl AsRef<[u8]>) -> Project {
+    read("a.yaml", &[("a.yaml", bytes.as_ref())])
+}
+
+/// The links of `web`, or the fault.
+fn links(project: &Project) -> Result<String, Fault> {
+    project.fault("web").map_or_else(|| Ok(project.links("web").cloned().collect::<Vec<_>>().join(" ")), Err)
+}
+
+#[test]
+fn each_way_to_write_a_link_is_found() {
+    let many_aliases = (0..200).fold(format!("x-base: &base {{ image: a }}\n{PLAIN}"), |mut text, number| {
+        writeln!(text, "  s{number}: {{ <<: *base }}").expect("a string");
+        text
+    });
+    for text in [
+        PLAIN,
+        &many_aliases,
+        "---\nversion: 3.8\nx-a: &a { links: ['db:mysql'] }\nservices: { web: { <<: [*a], restart: no }, db: }",
+        "services: { web: { links: !override ['db:mysql'], ports: !reset [] }, db: !reset null }",
+        "services: { web: { extends: base }, base: { links: ['db:mysql'] } }",
+        "services: { web: { extends: { service: base } }, base: { links: ['db:mysql'] } }",
+        "services: { web: { extends: { file: sub/b.yaml, service: first } } }",
+        "include: [sub/plain.yaml]",
+        "include: [{ path: sub/plain.yaml, env_file: .env }]",
+        "include: [{ path: [sub/b.yaml, sub/plain.yaml] }]",
+    ] {
+        let others: [(_, &[u8]); 3] = [
+            ("sub/b.yaml", b"services: { first: { extends: { file: plain.yaml, service: web } } }"),
+            ("sub/plain.yaml", PLAIN.as_bytes()),
+            ("empty.yaml", b"# Nothing runs elsewhere.\n"),
+        ];
+        let project = read("a.yaml,empty.yaml", &[&[("a.yaml", text.as_bytes())], &others[..]].concat());
+        assert_eq!(links(&project).as_deref(), Ok("db:mysql"), "{text}");
+    }
+}
+
+#[test]
+fn other_encodings_and_line_ends_read_the_same() {
+    let marked = format!("\u{feff}{}", PLAIN.replace('\n', "\r\n"));
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+    for bytes in [marked.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        assert_eq!(links(&read_one(bytes)).as_deref(), Ok("db:mysql"));
+    }
+}
+
+#[test]
+fn each_way_to_publish_a_port_is_found() {
+    for (port, is_published) in [
+        ("8080:80", true),
+        ("'127.0.0.1:8080:80/tcp'", true),
+        ("'[::1]:8080:80'", true),
+        ("'${PORT:-8080}:80'", true),
+        ("{ target: 80, published: 8080 }", true),
+        ("{ target: 80, published: '8080' }", true),
+        ("8080", false),
+        ("80:8080", false),
+        ("{ target: 8080 }", false),
+    ] {
+        let project = read_one(format!("services:\n  web:\n    ports:\n      - {port}\n"));
+        assert_eq!((project.publisher(8080).is_some(), project.fault("web")), (is_published, None), "{port}");
+    }
+}
+
+#[test]
+fn what_cannot_be_read_is_a_fault_and_the_rest_counts() {
+    for file in ["missing.yaml", "-", "fifo", "sub", "/dev/zero"] {
+        let project = read(&format!("{file},a.yaml"), &[("a.yaml", PLAIN.as_bytes())]);
+        assert!(matches!(links(&project), Err(Fault::Unreadable(..))), "{file}");
+        assert_eq!(project.links("web").count(), 1);
+    }
+    let project = read_one("services: { web: { links: ['db:${HOST}', 'db:mysql'] } }");
+    assert_eq!((links(&project), project.links("web").count()), (Err(Fault::Variable), 1));
+    assert_eq!(links(&read_one("services: { db: {} }")), Err(Fault::NoService));
+    let message = links(&read_one("services: [secret")).expect_err("invalid YAML").to_string();
+    assert!(message.starts_with("cannot parse") && !message.contains("secret"), "{message}");
+}
+
+#[test]
+fn the_size_and_the_references_are_limited() {
+    for excess in [0, 1] {
+        let padding = "#".repeat(MAX_FILE_BYTES as usize - PLAIN.len() + excess);
+        assert_eq!(links(&read_one(format!("{PLAIN}{padding}"))).is_ok(), excess == 0);
+        let includes = format!("include: [{}]", "b.yaml,".repeat(MAX_REFERENCES + excess));
+        let project = read("a.yaml", &[("a.yaml", includes.as_bytes()), ("b.yaml", PLAIN.as_bytes())]);
+        assert_eq!(project.fault("web"), (excess == 1).then_some(Fault::TooManyReferences));
+    }
+    for cycle in ["include: [a.yaml, a.yaml]", "services: { web: { extends: web } }"] {
+        assert_eq!(links(&read_one(cycle)), Err(Fault::TooManyReferences));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_file_has_no_other_service(at in 0..PLAIN.len(), byte: u8) {
+        let mut bytes = PLAIN.as_bytes().to_vec();
+        bytes[at] = byte;
+        prop_assert!(Document::parse(&bytes).is_none_or(|it| it.service("db").is_none()));
+    }
+}

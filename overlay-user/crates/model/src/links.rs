@@ -1,0 +1,9 @@
+//! The links of this node's Docker containers. A link is an alias that only one container resolves.
+
+use std::collections::BTreeMap;
+
+/// The links of one container: the name of the target by the alias, both in lower case.
+pub type Links = BTreeMap<String, String>;
+
+/// The links by the container's short ID.
+pub type LinksByContainer = BTreeMap<String, Links>;

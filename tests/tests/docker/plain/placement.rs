@@ -1,0 +1,132 @@
+//! What a Compose file says about a service that runs on another host. Compose passes none of it to Docker.
+
+use std::{fs, thread::sleep};
+
+use anyhow::{Result, ensure};
+
+use super::{
+    ComposeLab,
+    notes::{REVIEW_TIME, has_no_notes},
+    run_cases,
+};
+
+/// Two clients use one alias for different servers. The name `cache` is also a service's own name.
+const LINKS: &str = "
+name: shop
+x-client: &client { image: nginx, command: [sh, -c, 'getent hosts mysql > /first; exec web'] }
+services:
+  web: { <<: *client, links: ['db:mysql', 'db:mysql.shop.test', 'db:cache'] }
+  admin: { <<: *client, links: ['cache:MySQL'], depends_on: { cache: { condition: service_started } } }
+  other: { <<: *client, external_links: ['shop-db-1:external'] }
+  db: { image: redis }
+  cache: { image: redis }
+networks:
+  default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
+";
+const WITH_SUBNET: &str = "ipam: { driver: overlay-ebpf, config: [{ subnet: 172.22.1.0/24 }] }";
+const HOST_PORT: &str = "
+name: shop
+services:
+  web:
+    image: nginx
+    extra_hosts: ['host.docker.internal:host-gateway']
+    environment: { DATABASE: 'redis://host.docker.internal:7432/0', MODEL: 'host.docker.internal:11434' }
+  db: { image: redis, ports: ['7432:6379'] }
+  cache: { image: redis, ports: ['7433:6379'] }
+networks:
+  default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
+";
+const PLACEMENT: &str = "services: { db: { scale: 0 }, cache: { scale: 0 } }";
+
+#[test]
+fn a_service_on_another_host_keeps_what_the_file_says() -> Result<()> {
+    run_cases(
+        "placement",
+        &[
+            ("links", |site| links(site, LINKS)),
+            ("subnet_links", |site| {
+                links(site, &LINKS.replace("ipam: { driver: overlay-ebpf }", WITH_SUBNET))
+            }),
+            ("unread_file", unread_file),
+            ("host_port", host_port),
+        ],
+    )
+}
+
+/// Starts the servers on the second host, and returns the addresses of `db` and `cache`.
+fn start_servers(site: &ComposeLab, file: &str) -> Result<[String; 2]> {
+    site.write_compose(file)?;
+    fs::write(site.engine(0)?.path("/run/work/placed.yaml"), PLACEMENT)?;
+    site.sh(1, "docker compose up -d db cache")?;
+    site.prints(0, "overlay endpoint list | grep -c -e shop-db-1 -e shop-cache-1", "2")?;
+    Ok([site.address(1, "shop-db-1")?, site.address(1, "shop-cache-1")?])
+}
+
+/// The address of a name, or an empty text.
+fn lookup(site: &ComposeLab, client: &str, name: &str) -> Result<String> {
+    let printed = site.sh(0, &format!("docker exec {client} getent hosts {name} || true"))?;
+    Ok(printed.split_whitespace().next().unwrap_or_default().to_owned())
+}
+
+fn links(site: &ComposeLab, file: &str) -> Result<()> {
+    let [db, cache] = start_servers(site, file)?;
+    site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d")?;
+    site.sh(0, "docker run -d --name linked --network shop_default --link shop-db-1:mysql nginx")?;
+    site.prints(0, "docker exec shop-web-1 busybox cat /first", &format!("{db} "))?;
+    let check = || {
+        for (client, name, expected) in [
+            ("shop-web-1", "mysql", &*db),
+            ("shop-web-1", "mysql.shop.test", &db),
+            ("shop-web-1", "cache", &db),
+            ("shop-admin-1", "mysql", &cache),
+            ("shop-admin-1", "cache", &cache),
+            ("shop-other-1", "external", &db),
+            ("shop-other-1", "mysql", ""),
+            ("linked", "mysql", &db),
+        ] {
+            let found = lookup(site, client, name)?;
+            ensure!(found == expected, "{client} resolves {name} to {found:?}, and not to {expected:?}");
+        }
+        Ok(())
+    };
+    check()?;
+    site.prints(0, "overlay explain shop/web mysql 6379", "reaches")?;
+    has_no_notes(site)?;
+    // A link lasts as long as its container, as in Docker.
+    site.sh(0, "rm compose.yaml")?;
+    site.hosts.stop_driver(0).and_then(|()| site.hosts.start_driver(0))?;
+    site.sh(0, "docker restart -t0 shop-web-1")?;
+    sleep(REVIEW_TIME);
+    check()
+}
+
+/// Compose has read the file from its standard input, or on another machine.
+fn unread_file(site: &ComposeLab) -> Result<()> {
+    let [db, _] = start_servers(site, LINKS)?;
+    site.sh(
+        0,
+        "sed '/^x-client/s/, command.*/ }/' compose.yaml | docker compose -f - -f placed.yaml up -d web",
+    )?;
+    ensure!(lookup(site, "shop-web-1", "db")? == db, "the service's own name does not resolve");
+    has_no_notes(site)?;
+    ensure!(lookup(site, "shop-web-1", "mysql")?.is_empty(), "the alias resolves without the file");
+    site.reports(0, r#"\"shop/web\" cannot resolve \"mysql\""#)?;
+    site.prints(0, "! overlay explain shop/web mysql 6379 2>&1", "add it to the `aliases`")
+}
+
+/// A client reaches a service through the port that the service publishes on its host.
+fn host_port(site: &ComposeLab) -> Result<()> {
+    let ping =
+        "docker exec shop-web-1 sh -c '(echo PING; sleep 0.3) | timeout 2 nc host.docker.internal 7432'";
+    let up = "docker compose -f compose.yaml -f placed.yaml up -d";
+    start_servers(site, HOST_PORT)?;
+    site.sh(0, &format!("{up}; ! {ping}"))?;
+    site.reports(0, r#"names port 7432 of its host, but \"shop/db\" publishes that port on h2"#)?;
+    start_servers(
+        site,
+        &HOST_PORT.replace("ports: ['7432:6379']", "labels: { overlay.publish: '7432:6379' }"),
+    )?;
+    site.sh(0, &format!("{up} --force-recreate"))?;
+    site.prints(0, ping, "PONG")?;
+    has_no_notes(site)
+}
