@@ -1,19 +1,18 @@
 //! Reads the Compose files that a container's labels name.
 //!
 //! Compose passes a link to Docker only if the linked service has a container on this host. Docker also knows nothing about the
-//! ports of the services on other hosts. Only the files have both.
+//! ports and the volumes of the services on other hosts. Only the files have these facts.
 
+mod deadline;
 mod document;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Read as _},
     path::{Path, PathBuf},
-    sync::mpsc,
-    thread,
     time::Duration,
 };
 
@@ -24,8 +23,12 @@ use self::document::{Document, Service};
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The most uses of `include` and `extends` in a project. This also ends a cycle.
 const MAX_REFERENCES: usize = 256;
-/// A file may be on a network filesystem that does not respond, and the container's first DNS query waits.
+/// A container's first DNS query waits for the files.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A container mounts these directories to work with its own host.
+const SYSTEM_DIRS: [&str; 9] =
+    ["/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr", "/var/log", "/var/run"];
 
 /// Why the driver does not know all that the files say. The messages quote no content, because a label can name any file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +55,7 @@ fn name(path: &Path) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct Project {
     services: BTreeMap<String, Declared>,
+    volumes_with_driver: BTreeSet<String>,
     /// The first fault. The other files still count.
     fault: Option<Fault>,
 }
@@ -61,24 +65,24 @@ struct Declared {
     /// As `SERVICE` or `SERVICE:ALIAS`, in the order of the files.
     links: Vec<String>,
     host_ports: Vec<u16>,
+    /// Whether each source of a mount is writable.
+    mounts: BTreeMap<String, bool>,
 }
 
 impl Project {
     /// `files` is the value of the label `config_files`, and `dir` is the project's directory.
     pub(crate) fn read(files: &str, dir: &Path) -> Self {
-        let (sender, receiver) = mpsc::channel();
-        let (files, dir): (Vec<_>, _) =
+        let (paths, dir): (Vec<_>, _) =
             (files.split(',').map(|file| dir.join(file)).collect(), dir.to_owned());
-        let _ends_by_itself = thread::Builder::new().spawn(move || {
+        let read = move || {
             let mut reader = Reader::default();
-            for file in files {
-                reader.add_file(&file, &dir);
+            for path in paths {
+                reader.add_file(&path, &dir);
             }
-            let _timed_out = sender.send(reader.project);
-        });
-        receiver
-            .recv_timeout(TIMEOUT)
-            .unwrap_or_else(|_| Self { fault: Some(Fault::Timeout), ..Self::default() })
+            reader.project
+        };
+        deadline::within(TIMEOUT, files, read)
+            .unwrap_or_else(|| Self { fault: Some(Fault::Timeout), ..Self::default() })
     }
 
     /// A service's links without variables.
@@ -94,10 +98,33 @@ impl Project {
         })
     }
 
+    /// Each local volume or directory through which a service exchanges data with another service, and that other service.
+    pub(crate) fn shared_mounts(&self, service: &str) -> impl Iterator<Item = (&String, &String)> {
+        let own = self.services.get(service).into_iter().flat_map(|it| &it.mounts);
+        let local =
+            own.filter(|(source, _)| holds_data(source) && !self.volumes_with_driver.contains(*source));
+        local.flat_map(move |(source, writes)| {
+            let shares = |other: &Declared| other.mounts.get(source).is_some_and(|it| *it || *writes);
+            let others = self.services.iter().filter(move |(name, other)| *name != service && shares(other));
+            others.map(move |(name, _)| (source, name))
+        })
+    }
+
     /// The service that publishes a port of its host.
     pub(crate) fn publisher(&self, port: u16) -> Option<&String> {
         self.services.iter().find(|(_, it)| it.host_ports.contains(&port)).map(|(name, _)| name)
     }
+}
+
+/// Whether the source of a mount is a volume or a directory for data. A file, a system directory and the project's own
+/// directory are not.
+fn holds_data(source: &str) -> bool {
+    let path = Path::new(source);
+    let is_volume = !source.contains('/') && !source.starts_with('.');
+    is_volume
+        || path.file_name().is_some()
+            && path.extension().is_none()
+            && !SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
 }
 
 #[derive(Default)]
@@ -116,6 +143,7 @@ impl Reader {
                 self.add_file(&included, included.parent().unwrap_or(dir));
             }
         }
+        self.project.volumes_with_driver.extend(document.volumes_with_driver().cloned());
         for (name, service) in document.services() {
             self.add_service(name, service, path, dir);
         }
@@ -134,6 +162,7 @@ impl Reader {
         let declared = self.project.services.entry(name.to_owned()).or_default();
         declared.links.extend(service.links().cloned());
         declared.host_ports.extend(service.host_ports());
+        declared.mounts.extend(service.mounts().map(|(source, writes)| (source.to_owned(), writes)));
     }
 
     fn may_follow(&mut self) -> bool {

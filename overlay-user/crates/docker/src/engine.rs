@@ -41,6 +41,7 @@ pub(super) use self::{
     daemon::DaemonConfig,
     inspect::Settings,
     networks::{NetworkSpec, Networks, builtin_vnis, gateway_rank},
+    peers::Peers,
     plugins::{ENTRYPOINT, SwarmNode},
     specs::ServiceSpec,
     swarm::{Member, Swarm},

@@ -22,7 +22,7 @@ pub(super) use self::{
 use super::{
     agent::AgentApi,
     driver::{Driver, Scope},
-    engine::{Container, builtin_vnis},
+    engine::{Container, Settings, builtin_vnis},
     runner::{Job, Next, RESYNC_INTERVAL, Turn},
     snapshot::HostView,
 };
@@ -122,11 +122,14 @@ impl Job for ListHost {
 /// Adds what the list lacks. The image's labels are saved, because a build may remove the image of a container.
 async fn inspect(driver: &Driver<impl AgentApi>, container: &mut Container, last: Option<&HostView>) {
     let known = container.networks.keys().find_map(|id| last?.containers.get(id));
-    container.settings =
-        match known.filter(|known| known.networks == container.networks && known.settings.is_some()) {
-            Some(known) => known.settings.clone(),
-            None => driver.engine.settings(container).await.ok().map(Arc::new),
-        };
+    // The remedy for another service's port changes the Compose file, and leaves this container running.
+    let is_final = |settings: &Arc<Settings>| settings.peers.host_ports.is_empty();
+    container.settings = match known
+        .filter(|known| known.networks == container.networks && known.settings.as_ref().is_some_and(is_final))
+    {
+        Some(known) => known.settings.clone(),
+        None => driver.engine.settings(container).await.ok().map(Arc::new),
+    };
     if let Some(inherited) = driver.read(|content| content.images.get(&container.image).cloned()) {
         return container.set_inherited(&inherited);
     }

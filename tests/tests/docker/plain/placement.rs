@@ -36,6 +36,16 @@ services:
 networks:
   default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
 ";
+const VOLUME: &str = "
+name: shop
+services:
+  web: { image: nginx, volumes: ['assets:/assets:ro'] }
+  db: { image: redis, volumes: ['assets:/assets', 'data:/data'] }
+  cache: { image: redis, volumes: ['data:/data'] }
+volumes: { assets: {}, data: {} }
+networks:
+  default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
+";
 const PLACEMENT: &str = "services: { db: { scale: 0 }, cache: { scale: 0 } }";
 
 #[test]
@@ -49,6 +59,7 @@ fn a_service_on_another_host_keeps_what_the_file_says() -> Result<()> {
             }),
             ("unread_file", unread_file),
             ("host_port", host_port),
+            ("volume", volume),
         ],
     )
 }
@@ -114,6 +125,20 @@ fn unread_file(site: &ComposeLab) -> Result<()> {
     site.prints(0, "! overlay explain shop/web mysql 6379 2>&1", "add it to the `aliases`")
 }
 
+/// One service reads the files that another service writes.
+fn volume(site: &ComposeLab) -> Result<()> {
+    start_servers(site, VOLUME)?;
+    site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d")?;
+    site.reports(
+        0,
+        r#"copy of \"assets\", which is mounted by \"shop/web\" on this host and by \"shop/db\" on h2"#,
+    )?;
+    site.reports(1, r#"mounted by \"shop/db\" on this host and by \"shop/web\" on h1"#)?;
+    site.sh(1, "docker compose down")?;
+    site.sh(0, "docker compose up -d")?;
+    has_no_notes(site)
+}
+
 /// A client reaches a service through the port that the service publishes on its host.
 fn host_port(site: &ComposeLab) -> Result<()> {
     let ping =
@@ -126,7 +151,7 @@ fn host_port(site: &ComposeLab) -> Result<()> {
         site,
         &HOST_PORT.replace("ports: ['7432:6379']", "labels: { overlay.publish: '7432:6379' }"),
     )?;
-    site.sh(0, &format!("{up} --force-recreate"))?;
+    site.sh(0, up)?;
     site.prints(0, ping, "PONG")?;
     has_no_notes(site)
 }

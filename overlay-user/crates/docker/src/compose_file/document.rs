@@ -8,6 +8,13 @@ use serde::{Deserialize, de::IgnoredAny};
 pub(super) struct Document {
     include: Option<Vec<Include>>,
     services: Option<BTreeMap<String, Option<Service>>>,
+    volumes: Option<BTreeMap<String, Option<Volume>>>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Volume {
+    driver: Option<String>,
+    driver_opts: Option<IgnoredAny>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -22,7 +29,16 @@ enum Include {
 pub(super) struct Service {
     links: Option<Vec<String>>,
     ports: Option<Vec<Port>>,
+    volumes: Option<Vec<Mount>>,
     extends: Option<Extends>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum Mount {
+    Short(String),
+    Long { source: String, read_only: Option<bool> },
+    Other(IgnoredAny),
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -62,6 +78,14 @@ impl Document {
         self.services.iter().flatten().filter_map(|(name, service)| Some((name, service.as_ref()?)))
     }
 
+    /// The volumes that may be on storage which the hosts share.
+    pub(super) fn volumes_with_driver(&self) -> impl Iterator<Item = &String> {
+        let has_driver =
+            |it: &Volume| it.driver_opts.is_some() || it.driver.as_ref().is_some_and(|it| it != "local");
+        let all = self.volumes.iter().flatten();
+        all.filter(move |(_, volume)| volume.as_ref().is_some_and(has_driver)).map(|(name, _)| name)
+    }
+
     pub(super) fn service(&self, name: &str) -> Option<&Service> {
         self.services.as_ref()?.get(name)?.as_ref()
     }
@@ -78,6 +102,19 @@ impl Service {
 
     pub(super) fn links(&self) -> impl Iterator<Item = &String> {
         self.links.iter().flatten()
+    }
+
+    /// The source of each volume and bind mount, and whether the service can write to it.
+    pub(super) fn mounts(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.volumes.iter().flatten().filter_map(|mount| match mount {
+            Mount::Short(text) => {
+                // A variable's default has a colon too.
+                let (source, rest) = text.match_indices(":/").next().map(|(at, _)| text.split_at(at))?;
+                Some((source, !rest.split([':', ',']).any(|option| option == "ro")))
+            }
+            Mount::Long { source, read_only } => Some((source.as_str(), *read_only != Some(true))),
+            Mount::Other(_) => None,
+        })
     }
 
     /// The single ports that it publishes. A variable counts with its default, as in `${PORT:-8080}`.

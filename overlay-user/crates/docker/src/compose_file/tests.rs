@@ -85,6 +85,33 @@ fn each_way_to_publish_a_port_is_found() {
 }
 
 #[test]
+fn only_a_local_mount_with_data_and_a_writer_is_shared() {
+    for (own, other, is_shared) in [
+        ("assets:/a", "assets:/b:ro", true),
+        ("assets:/a:z,ro", "{ type: volume, source: assets, target: /b }", true),
+        ("my.data:/a", "my.data:/a", true),
+        ("./media:/a", "./media:/b", true),
+        ("'${MEDIA:-/srv/media}:/a'", "'${MEDIA:-/srv/media}:/b'", true),
+        ("assets:/a:ro", "{ source: assets, target: /b, read_only: true }", false),
+        ("assets:/a", "logs:/a", false),
+        ("nfs:/a", "nfs:/a", false),
+        ("plugin:/a", "plugin:/a", false),
+        ("/anonymous", "/anonymous", false),
+        ("{ type: tmpfs, target: /a }", "{ type: tmpfs, target: /a }", false),
+        (".:/app", ".:/app", false),
+        ("./app.conf:/a", "./app.conf:/a", false),
+        ("/etc/localtime:/a", "/etc/localtime:/a", false),
+    ] {
+        let project = read_one(format!(
+            "services:\n  web:\n    volumes:\n      - {own}\n  db:\n    volumes:\n      - {other}
+volumes: {{ assets: {{ driver: local }}, logs: null, nfs: {{ driver_opts: {{ type: nfs }} }}, plugin: {{ driver: rclone }} }}"
+        ));
+        assert_eq!(project.fault("web"), None);
+        assert_eq!(project.shared_mounts("web").any(|(_, name)| name == "db"), is_shared, "{own} {other}");
+    }
+}
+
+#[test]
 fn what_cannot_be_read_is_a_fault_and_the_rest_counts() {
     for file in ["missing.yaml", "-", "fifo", "sub", "/dev/zero"] {
         let project = read(&format!("{file},a.yaml"), &[("a.yaml", PLAIN.as_bytes())]);

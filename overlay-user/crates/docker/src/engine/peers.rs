@@ -1,4 +1,4 @@
-//! What a container's settings and its Compose files say about the containers that it connects to.
+//! What a container's settings and its Compose files say about the other containers that it needs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +21,8 @@ pub(crate) struct Peers {
     pub(crate) fault: Option<Fault>,
     /// The ports of its host that its environment names, each with the Compose service that publishes the port.
     pub(crate) host_ports: BTreeMap<u16, String>,
+    /// The source of each local mount that it shares with another Compose service, and that service.
+    pub(crate) shared_mounts: Vec<(String, String)>,
 }
 
 impl Peers {
@@ -36,11 +38,15 @@ impl Peers {
         // Compose makes each linked service a dependency.
         let may_link = container.dependencies().next().is_some();
         let labels = container.compose_label("project.config_files").zip(container.compose_label("service"));
-        if let Some((files, service)) = labels.filter(|_| may_link || !ports.is_empty()) {
+        if let Some((files, service)) = labels {
             let dir = container.compose_label("project.working_dir").unwrap_or("/");
             let project = Project::read(files, Path::new(dir));
             let declared = project.links(service).map(|it| parse_link(it));
             peers.links.extend(declared.filter(|(_, target)| container.depends_on(target)));
+            peers.shared_mounts = project
+                .shared_mounts(service)
+                .map(|(source, other)| (source.clone(), other.clone()))
+                .collect();
             peers.fault = project.fault(service).filter(|_| may_link);
             peers.host_ports =
                 ports.into_iter().filter_map(|it| Some((it, project.publisher(it)?.clone()))).collect();

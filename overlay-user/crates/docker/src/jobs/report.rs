@@ -81,7 +81,7 @@ impl Job for Review {
         }
         let (spoofing, failed_lookups) = (self.spoofed.keys().collect(), self.failed_lookups());
         let reviewed = Reviewed { view, stored, ours, scope, spoofing, failed_lookups };
-        let lacks_peer = reviewed.has_backend_without_proxy() || reviewed.names_absent_host_port();
+        let lacks_peer = reviewed.has_backend_without_proxy() || reviewed.needs_absent_service();
         let needs_endpoints = lacks_peer || reviewed.of_projects().next().is_some();
         let mut problems =
             reviewed.findings(&if needs_endpoints { driver.agent().endpoints().await? } else { Vec::new() });

@@ -1,13 +1,16 @@
 //! Finds what a Compose service has lost because another service of its project runs on another host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::types::EndpointInfo;
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::{list, quoted};
 
 use super::{Reviewed, containers::workload, table};
-use crate::{engine::Container, snapshot::HostView};
+use crate::{
+    engine::{Container, Peers},
+    snapshot::HostView,
+};
 
 /// Whether a service of a container's project has no running container on this host.
 fn is_elsewhere(view: &HostView, container: &Container, service: &str) -> bool {
@@ -41,30 +44,60 @@ impl Reviewed<'_> {
         with_fix(notes, table::UNKNOWN_LINK)
     }
 
-    /// Each container that names a port of its host, with that port and the absent service that publishes the port.
-    fn absent_host_ports(&self) -> impl Iterator<Item = (&Container, u16, &String)> {
-        self.view.running.iter().flat_map(|container| {
-            let ports = container.settings.iter().flat_map(|settings| &settings.peers.host_ports);
-            let absent = ports.filter(|(_, service)| is_elsewhere(self.view, container, service));
-            absent.map(|(port, service)| (&**container, *port, service))
-        })
+    /// The running containers whose settings are known.
+    fn with_peers(&self) -> impl Iterator<Item = (&Container, &Peers)> {
+        self.view.running.iter().filter_map(|it| Some((&**it, &it.settings.as_ref()?.peers)))
     }
 
     /// Whether the findings depend on the containers of other hosts.
-    pub(crate) fn names_absent_host_port(&self) -> bool {
-        self.absent_host_ports().next().is_some()
+    pub(crate) fn needs_absent_service(&self) -> bool {
+        self.with_peers().any(|(container, peers)| {
+            let mut services =
+                peers.host_ports.values().chain(peers.shared_mounts.iter().map(|(_, other)| other));
+            services.any(|service| is_elsewhere(self.view, container, service))
+        })
+    }
+
+    /// The quoted name and a node of a service in a container's project, if that service runs only on other hosts.
+    fn remote<'e>(
+        &self,
+        container: &Container,
+        service: &str,
+        endpoints: &'e [EndpointInfo],
+    ) -> Option<(String, &'e String)> {
+        let name = format!("{}/{service}", container.compose.as_ref()?.project);
+        let endpoint = endpoints.iter().find(|it| !it.local && it.service.as_ref() == Some(&name))?;
+        is_elsewhere(self.view, container, service).then(|| (quoted(&name), &endpoint.node))
     }
 
     pub(super) fn remote_host_ports(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
-        let notes = self.absent_host_ports().filter_map(|(container, port, service)| {
-            let server = format!("{}/{service}", container.compose.as_ref()?.project);
-            let node = &endpoints.iter().find(|it| !it.local && it.service.as_ref() == Some(&server))?.node;
-            let (client, server) = (workload(container), quoted(&server));
-            Some(format!(
-                "{client} names port {port} of its host, but {server} publishes that port on {node}"
-            ))
+        let notes = self.with_peers().flat_map(|(container, peers)| {
+            peers.host_ports.iter().filter_map(move |(port, service)| {
+                let (client, (server, node)) =
+                    (workload(container), self.remote(container, service, endpoints)?);
+                Some(format!(
+                    "{client} names port {port} of its host, but {server} publishes that port on {node}"
+                ))
+            })
         });
         with_fix(notes, table::REMOTE_HOST_PORT)
+    }
+
+    pub(super) fn split_mounts(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
+        let mut users = BTreeMap::<_, [BTreeSet<String>; 2]>::new();
+        for (container, peers) in self.with_peers() {
+            for (source, service) in &peers.shared_mounts {
+                let Some((other, node)) = self.remote(container, service, endpoints) else { continue };
+                let [local, remote] = users.entry((container.compose_label("project"), source)).or_default();
+                local.insert(workload(container));
+                remote.insert(format!("{other} on {node}"));
+            }
+        }
+        let notes = users.into_iter().map(|((_, source), [local, remote])| {
+            let (source, local, remote) = (quoted(source), list(local), list(remote));
+            format!("each host has its own copy of {source}, which is mounted by {local} on this host and by {remote}")
+        });
+        with_fix(notes, table::SPLIT_MOUNT)
     }
 }
 

@@ -15,11 +15,12 @@ pub(crate) const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_pr
 
 pub(super) const ROUTER: &str =
     "list the subnets behind it in the label `overlay.allow-ips`, or 0.0.0.0/0 for a default gateway";
-pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the host ports";
+pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the host ports; outside a swarm, `docker port` works in a network that has only a subnet";
 pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
 pub(super) const REMOTE_PROXY: &str = "run the proxy and its backends on one host; or give the proxy a backend's DNS name, and remove that backend's proxy settings";
 pub(super) const REMOTE_HOST_PORT: &str = "let the client use the service's name; or replace `ports:` with the label `overlay.publish`, which opens the port on every host";
+pub(super) const SPLIT_MOUNT: &str = "if the services exchange files there, run them on one host, or use storage that the hosts share, such as NFS";
 pub(super) const UNKNOWN_LINK: &str =
     "if `links` defines that alias, add it to the `aliases` of the linked service";
 pub(super) const HOST_MODE: &str =
@@ -140,6 +141,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "links", Honoured, "the alias resolves to the service on all hosts; the driver reads it from the Compose file";
     "links: a variable, or no readable file", Reported(NOTE, &[]), UNKNOWN_LINK;
     "external_links", Honoured, "the alias resolves to the container on any host, as with `--link`";
+    "volumes: shared with a remote service", Reported(NOTE, &[]), SPLIT_MOUNT;
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";
     "scale", Reported(NOTE, &[]), "in a network with a subnet, a local replica hides the others; with the option `dns`, `NAME.NETWORK.internal` reaches all";
     "dns", Honoured, "in a network with a subnet and the option `dns`, list the gateway first";
