@@ -111,7 +111,7 @@ impl Reviewed<'_> {
         all.extend(self.remote_proxies(endpoints));
         all.extend(self.remote_host_ports(endpoints));
         all.extend(self.split_mounts(endpoints));
-        all.extend(self.unknown_links());
+        all.extend(self.unknown_links(endpoints));
         for (spec, stored) in self.networks() {
             all.extend(self.of_network(spec, stored));
         }

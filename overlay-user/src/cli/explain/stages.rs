@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use anyhow::{Result, anyhow};
 use overlay_api::types::{NodeState, Problem};
 use overlay_host::{resolver::DOCKER_RESOLVER, traffic::Probe};
-use overlay_model::problem::Cause;
+use overlay_model::{links::LINK_REMEDY, problem::Cause};
 use serde::Serialize;
 
 use super::{
@@ -21,7 +21,6 @@ use crate::cli::{agents::Agents, container};
 
 /// How many further containers with the name of the destination are probed.
 const MAX_NAMESAKES: usize = 7;
-const LINK_REMEDY: &str = "if `links` defines that alias, add it to the `aliases` of the linked service";
 /// The causes of an address that the client cannot send to.
 pub(super) const NO_ROUTE: [Cause; 2] = [Cause::NoEgress, Cause::NoContainerRoute];
 /// The causes that make a client try the next address at once.

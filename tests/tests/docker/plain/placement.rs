@@ -122,7 +122,14 @@ fn unread_file(site: &ComposeLab) -> Result<()> {
     has_no_notes(site)?;
     ensure!(lookup(site, "shop-web-1", "mysql")?.is_empty(), "the alias resolves without the file");
     site.reports(0, r#"\"shop/web\" cannot resolve \"mysql\""#)?;
-    site.prints(0, "! overlay explain shop/web mysql 6379 2>&1", "add it to the `aliases`")
+    site.prints(0, "! overlay explain shop/web mysql 6379 2>&1", "add it to the `aliases`")?;
+    start_servers(
+        site,
+        &LINKS
+            .replace("db: { image: redis", "db: { networks: { default: { aliases: [mysql] } }, image: redis"),
+    )?;
+    site.prints(0, "docker exec shop-web-1 getent hosts mysql", "mysql")?;
+    has_no_notes(site)
 }
 
 /// One service reads the files that another service writes.

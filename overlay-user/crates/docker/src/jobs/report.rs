@@ -82,7 +82,8 @@ impl Job for Review {
         let (spoofing, failed_lookups) = (self.spoofed.keys().collect(), self.failed_lookups());
         let reviewed = Reviewed { view, stored, ours, scope, spoofing, failed_lookups };
         let lacks_peer = reviewed.has_backend_without_proxy() || reviewed.needs_absent_service();
-        let needs_endpoints = lacks_peer || reviewed.of_projects().next().is_some();
+        let needs_endpoints =
+            lacks_peer || !self.failed_lookups.is_empty() || reviewed.of_projects().next().is_some();
         let mut problems =
             reviewed.findings(&if needs_endpoints { driver.agent().endpoints().await? } else { Vec::new() });
         problems

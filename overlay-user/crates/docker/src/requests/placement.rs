@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::types::EndpointInfo;
-use overlay_model::problem::{Problem, ProblemCode};
+use overlay_model::{
+    links::LINK_REMEDY,
+    problem::{Problem, ProblemCode},
+};
 use overlay_util::words::{list, quoted};
 
 use super::{Reviewed, containers::workload, table};
@@ -28,12 +31,19 @@ pub(crate) fn may_lack_link(view: &HostView, container: &Container) -> bool {
 }
 
 impl Reviewed<'_> {
-    pub(super) fn unknown_links(&self) -> Vec<Problem> {
+    pub(super) fn unknown_links(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
+        // The name may have appeared since the lookup, for example through the remedy.
+        let exists = |name: &str| {
+            let mut names = endpoints.iter().flat_map(|it| it.name.iter().chain(&it.aliases));
+            names.any(|it| it.eq_ignore_ascii_case(name))
+        };
         let notes = self.view.containers.iter().filter_map(|(id, container)| {
             let fault = container.settings.as_ref()?.peers.fault.as_ref()?;
             let names = self.failed_lookups.get(&self.stored.endpoints.get(id)?.id)?.iter();
-            let names: Vec<_> =
-                names.filter(|name| !container.depends_on(name)).map(|name| quoted(name)).collect();
+            let names: Vec<_> = names
+                .filter(|name| !container.depends_on(name) && !exists(name))
+                .map(|name| quoted(name))
+                .collect();
             (!names.is_empty() && may_lack_link(self.view, container)).then(|| {
                 let (client, names) = (workload(container), list(names));
                 format!(
@@ -41,7 +51,7 @@ impl Reviewed<'_> {
                 )
             })
         });
-        with_fix(notes, table::UNKNOWN_LINK)
+        with_fix(notes, LINK_REMEDY)
     }
 
     /// The running containers whose settings are known.

@@ -21,8 +21,6 @@ pub(super) const UNLISTED: &str =
 pub(super) const REMOTE_PROXY: &str = "run the proxy and its backends on one host; or give the proxy a backend's DNS name, and remove that backend's proxy settings";
 pub(super) const REMOTE_HOST_PORT: &str = "let the client use the service's name; or replace `ports:` with the label `overlay.publish`, which opens the port on every host";
 pub(super) const SPLIT_MOUNT: &str = "if the services exchange files there, run them on one host, or use storage that the hosts share, such as NFS";
-pub(super) const UNKNOWN_LINK: &str =
-    "if `links` defines that alias, add it to the `aliases` of the linked service";
 pub(super) const HOST_MODE: &str =
     "the ports work; in `dockerswarm_sd_configs`, use the role `nodes` with that `port`";
 pub(super) const OWN_GATEWAY: &str =
@@ -139,7 +137,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "extra_hosts: the gateway", Honoured, "in a new network with `publish` or with only a subnet, it stands for the host; in another network, `status` notes the refused packets";
     "extra_hosts: the port of a remote service", Reported(NOTE, &[]), REMOTE_HOST_PORT;
     "links", Honoured, "the alias resolves to the service on all hosts; the driver reads it from the Compose file";
-    "links: a variable, or no readable file", Reported(NOTE, &[]), UNKNOWN_LINK;
+    "links: a variable, or no readable file", Reported(NOTE, &[]), overlay_model::links::LINK_REMEDY;
     "external_links", Honoured, "the alias resolves to the container on any host, as with `--link`";
     "volumes: shared with a remote service", Reported(NOTE, &[]), SPLIT_MOUNT;
     "depends_on", Reported(NOTE, &[]), "a second copy of a dependency is named; give it `scale: 0` in the host's override";

@@ -247,7 +247,7 @@ problem_codes! {
         "use full names, or one DNS server";
     IdentityIncomplete, "identity_incomplete", Note,
         "a container has a name that DNS cannot carry, or more aliases and labels than fit",
-        "change or remove those aliases or labels";
+        "change the hostname, or change or remove those aliases or labels";
 
     // Docker.
     NetworkRefused, "network_refused", Note,
