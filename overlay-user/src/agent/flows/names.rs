@@ -85,6 +85,14 @@ impl<'c> Names<'c> {
         }
     }
 
+    /// Whether a service of a network has an address as its VIP.
+    pub(super) fn is_vip(&self, network: &str, ip: IpAddr) -> bool {
+        self.cluster
+            .services
+            .iter()
+            .any(|(id, service)| id.network() == network && service.vips.contains(&ip))
+    }
+
     /// The name of the service with a VIP.
     pub(super) fn service(&self, vni: u32, vip: SocketAddr) -> Option<String> {
         let has_vip = |service: &Service| {

@@ -103,10 +103,11 @@ impl StaleClients {
         let notes = by_address.into_iter().filter_map(|(address, (owners, clients))| {
             let clients = list(clients);
             if owners.is_empty() {
-                let (ip, _) = address;
-                return Some(format!(
-                    "no container has {ip}, and packets from {clients} to that address were dropped"
-                ));
+                let (ip, network) = address;
+                // A client that started before a service has the right address.
+                return (!names.is_vip(network, *ip)).then(|| {
+                    format!("no container has {ip}, and packets from {clients} to that address were dropped")
+                });
             }
             owners.iter().find_map(|owner| directory.describe_move(address, owner, &clients))
         });

@@ -15,6 +15,7 @@ use crate::agent::{changes::endpoint_changes, fixture};
 const CLIENT: Ifindex = Ifindex(7);
 const FIRST: &str = "10.1.0.2";
 const SECOND: &str = "10.1.0.3";
+const RED: &str = "[[network]]\nname = 'red'\nvni = 2\nsubnets = ['10.1.0.0/24']\n";
 const TICK: Duration = Duration::from_millis(1);
 const MOVED: &str = "\"db\" has moved from 10.1.0.2 to 10.1.0.3, and packets from blue.02420a010001 to the former address were dropped";
 const UNUSED: &str =
@@ -40,11 +41,10 @@ impl Node {
 
     /// Replaces all containers except the client. The name `PROJECT-SERVICE-N` stands for a container of Compose.
     fn run(&mut self, network: &str, containers: &[(&str, &str)]) {
-        let red = "[[network]]\nname = 'red'\nvni = 2\nsubnets = ['10.1.0.0/24']\n";
         let endpoints = containers.iter().map(|(name, ip)| {
             format!("[[endpoint]]\nnetwork = '{network}'\nnode = 'h1'\nname = '{name}'\nips = ['{ip}']\n")
         });
-        let after = fixture::state_with(&(endpoints.collect::<String>() + red));
+        let after = fixture::state_with(&(endpoints.collect::<String>() + RED));
         let mut after = after.cluster().expect("a cluster").clone();
         for endpoint in after.endpoints.values_mut() {
             let parts: Vec<_> = endpoint.name.iter().flat_map(|name| name.split('-')).collect();
@@ -158,6 +158,19 @@ fn a_restarted_agent_reports_the_client_until_the_address_is_used() {
     assert_eq!(node.send_for(GRACE_PERIOD), [UNUSED]);
     node.run("blue", &[("db", FIRST)]);
     assert!(node.send_for(GRACE_PERIOD).is_empty());
+}
+
+#[test]
+fn a_client_that_started_before_a_service_is_reported_until_the_service_has_the_address() {
+    let cases = [("blue", FIRST, &[][..]), ("blue", SECOND, &[UNUSED]), ("red", FIRST, &[UNUSED])];
+    for (network, vip, notes) in cases {
+        let mut node = Node { clients: StaleClients::default(), ..Node::after_move("blue") };
+        assert_eq!(node.send_for(GRACE_PERIOD), [UNUSED]);
+        let service = format!("[[service]]\nnetwork = '{network}'\nname = 'web'\nvip = '{vip}'\n");
+        let after = fixture::state_with(&(service + RED));
+        node.state.apply(Event::Cluster(after.cluster().expect("a cluster").clone()));
+        assert_eq!(node.notes_in(TICK), notes, "{vip} in {network}");
+    }
 }
 
 #[test]
