@@ -3,6 +3,7 @@
 //! Run by `cargo xtask test booted [--steps NAMES]`, as root. The steps share one guest and run in order.
 
 mod diagnosis;
+mod driver;
 mod firewalls;
 mod guest;
 mod managers;
@@ -33,6 +34,7 @@ const STEPS: &[(&str, Step)] = &[
     ("capture", diagnosis::capture),
     ("perf", diagnosis::perf),
     ("mtu", diagnosis::mtu),
+    ("links", driver::links),
     ("reinstall", package::reinstall),
     ("nftables", firewalls::nftables),
     ("iptables_legacy", firewalls::iptables_legacy),

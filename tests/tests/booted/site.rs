@@ -27,7 +27,7 @@ use crate::{
 pub(crate) const WEB: [&str; 2] = ["10.1.0.10", "fd00:1::10"];
 pub(crate) const CLIENT: [&str; 2] = ["10.1.0.200", "fd00:1::200"];
 const APP: &str = "10.2.0.10";
-const DB: &str = "10.2.0.200";
+pub(crate) const DB: &str = "10.2.0.200";
 /// The host port of `app`.
 const HOST_PORT: u16 = 8080;
 /// The size of the file that the containers serve: many full-size packets.
