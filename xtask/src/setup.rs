@@ -46,17 +46,36 @@ pub(crate) fn has(groups: &[Group]) -> Result<bool> {
 
 /// Installs what the groups need and the machine lacks. Prints nothing if nothing is missing.
 pub(crate) fn ensure(groups: &[Group]) -> Result<()> {
-    let missing = needs::missing(groups)?;
-    if missing.is_empty() {
-        return Ok(());
+    install_until_complete(|| needs::missing(groups), install)
+}
+
+/// Installs a second time if needed, because apt removes a package that conflicts with a new package. For example, Debian
+/// 12's QEMU removes the qemu-utils of the backports.
+fn install_until_complete(
+    find_missing: impl Fn() -> Result<Missing>,
+    install: impl Fn(&Missing) -> Result<()>,
+) -> Result<()> {
+    let mut missing = find_missing()?;
+    for _ in 0..2 {
+        if !missing.is_empty() {
+            install(&missing)?;
+            missing = find_missing()?;
+        }
     }
-    can_install_packages(&missing)?;
+    if !missing.is_empty() {
+        bail!("still missing after the installation: {}; see {}", missing.names(), logs().display());
+    }
+    Ok(())
+}
+
+fn install(missing: &Missing) -> Result<()> {
+    can_install_packages(missing)?;
     let (after, parallel): (Vec<_>, Vec<_>) = missing.cargo.iter().partition(|tool| tool.needs_packages);
     // Tools that need no Debian package are built during the download.
     thread::scope(|scope| {
         let parallel: Vec<_> =
             parallel.into_iter().map(|tool| (tool, scope.spawn(|| install_with_cargo(tool)))).collect();
-        install_packages(&missing)?;
+        install_packages(missing)?;
         for tool in after {
             with_progress(tool, || install_with_cargo(tool))?;
         }
@@ -65,13 +84,8 @@ pub(crate) fn ensure(groups: &[Group]) -> Result<()> {
                 thread.join().unwrap_or_else(|_| Err(anyhow!("the thread that waits for cargo panicked")))
             })?;
         }
-        anyhow::Ok(())
-    })?;
-    let left = needs::missing(groups)?;
-    if !left.is_empty() {
-        bail!("still missing after the installation: {}; see {}", left.names(), logs().display());
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Fails if packages are missing and cannot be installed from here.
@@ -190,4 +204,38 @@ pub(crate) fn logged(command: &mut Command, log: &str) -> Result<()> {
     let lines: Vec<&str> = output.lines().collect();
     let tail = lines[lines.len().saturating_sub(TAIL)..].join("\n");
     bail!("{} failed ({status}); the end of {}:\n{tail}", command.get_program().display(), path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// `states` lists the missing packages at the start and after each installation. Returns what was installed.
+    fn installed(states: &[&[&'static str]]) -> Result<Vec<String>> {
+        let done = RefCell::new(Vec::new());
+        install_until_complete(
+            || Ok(Missing { packages: states[done.borrow().len()].to_vec(), ..Missing::default() }),
+            |missing| {
+                done.borrow_mut().push(missing.names());
+                Ok(())
+            },
+        )?;
+        Ok(done.into_inner())
+    }
+
+    #[test]
+    fn a_package_that_apt_removes_is_installed_again() -> Result<()> {
+        assert!(installed(&[&[]])?.is_empty());
+        assert_eq!(installed(&[&["qemu"], &[]])?, ["qemu"]);
+        assert_eq!(installed(&[&["qemu"], &["qemu-utils"], &[]])?, ["qemu", "qemu-utils"]);
+        Ok(())
+    }
+
+    #[test]
+    fn packages_that_remove_each_other_are_an_error() {
+        let error = installed(&[&["qemu"], &["qemu-utils"], &["qemu"]]).expect_err("qemu is missing");
+        assert!(error.to_string().starts_with("still missing after the installation: qemu;"), "{error}");
+    }
 }
