@@ -33,6 +33,7 @@ pub(crate) mod preflight;
 mod presence;
 mod reconciler;
 mod recovery;
+mod reply_routes;
 mod report;
 #[cfg(test)]
 mod tests;

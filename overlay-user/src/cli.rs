@@ -120,11 +120,12 @@ fn dispatch(cli: &Cli, entry: &Entry) -> ExitCode {
         Command::ManPages { dir } => finish_local(man_pages::write(dir)),
         Command::Version => version(entry),
         Command::Uninstall => finish_delegated((entry.uninstall)(&cli.paths)),
-        Command::NetnsHelper { path, create, no_autoconf, resolver, netfilter } => {
-            let sent = match (path, no_autoconf, resolver, netfilter) {
+        Command::NetnsHelper { path, create, no_autoconf, peer, resolver, netfilter } => {
+            let sent = match (path, no_autoconf, peer, resolver, netfilter) {
                 (Some(path), ..) => netns::helper(path),
                 (_, Some(port), ..) => netns::helper_no_autoconf(overlay_model::tables::Ifindex(*port)),
-                (_, _, Some(path), _) => netns::helper_resolver(path),
+                (_, _, Some(port), ..) => netns::helper_peer(overlay_model::tables::Ifindex(*port)),
+                (.., Some(path), _) => netns::helper_resolver(path),
                 (.., Some(path)) => netns::helper_netfilter(path),
                 _ => netns::helper_create(*create == Some(6)),
             };

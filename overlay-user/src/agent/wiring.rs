@@ -59,6 +59,7 @@ use super::{
     preflight,
     reconciler::Reconciler,
     recovery::Recovery,
+    reply_routes::ReplyRoutes,
     underlay::UnderlayManager,
     unreachable::UnreachableRoutes,
 };
@@ -94,6 +95,7 @@ pub(super) struct Agent {
     gateway_drops: GatewayDrops,
     host_routes: HostRoutes,
     ipv6_ports: Ipv6Ports,
+    reply_routes: ReplyRoutes,
     unreachable: UnreachableRoutes,
     hostname: Hostname,
     recovery: Recovery,
@@ -154,6 +156,7 @@ impl Agent {
             gateway_drops: GatewayDrops::default(),
             gateway_bridge: GatewayBridge::default(),
             ipv6_ports: Ipv6Ports::default(),
+            reply_routes: ReplyRoutes::default(),
             host_routes: HostRoutes::default(),
             unreachable: UnreachableRoutes::open(&paths.state_dir, &mut state),
             hostname: Hostname::new(config),

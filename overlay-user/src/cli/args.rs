@@ -186,7 +186,7 @@ pub(super) enum Command {
     #[command(hide = true)]
     NetnsHelper {
         /// Path of the network namespace
-        #[arg(required_unless_present_any = ["create", "no_autoconf", "resolver", "netfilter"])]
+        #[arg(required_unless_present_any = ["create", "no_autoconf", "resolver", "netfilter", "peer"])]
         path: Option<PathBuf>,
         /// Create a namespace instead, with a TCP socket of this IP version
         #[arg(long, conflicts_with = "path")]
@@ -200,6 +200,9 @@ pub(super) enum Command {
         /// Open a netfilter socket in the network namespace at this path
         #[arg(long, conflicts_with_all = ["path", "create", "no_autoconf", "resolver"])]
         netfilter: Option<PathBuf>,
+        /// Open the network namespace that has the peer of the device with this index
+        #[arg(long, conflicts_with_all = ["path", "create", "no_autoconf", "resolver", "netfilter"])]
+        peer: Option<u32>,
     },
 }
 

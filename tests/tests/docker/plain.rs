@@ -14,6 +14,7 @@ mod published;
 mod readme;
 mod requests;
 mod resolvers;
+mod several_networks;
 mod tutorial;
 mod two_lines;
 

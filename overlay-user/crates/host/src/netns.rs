@@ -6,10 +6,15 @@
 mod helper;
 
 pub use self::helper::{
-    create_via_helper, helper, helper_create, helper_netfilter, helper_no_autoconf, helper_resolver,
-    netfilter_via_helper, no_autoconf_via_helper, reopen_via_helper, resolver_via_helper,
+    create_via_helper, helper, helper_create, helper_netfilter, helper_no_autoconf, helper_peer,
+    helper_resolver, netfilter_via_helper, no_autoconf_via_helper, peer_via_helper, reopen_via_helper,
+    resolver_via_helper,
 };
-use crate::netlink::socket::{Rtnl, RtnlError, check_route_socket};
+use crate::netlink::{
+    links::{netns_id, peer_netns},
+    socket::{Rtnl, RtnlError, check_route_socket},
+};
+use overlay_model::tables::Ifindex;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -37,6 +42,13 @@ pub fn all() -> impl Iterator<Item = PathBuf> {
     let entries = |dir: &str| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let of_processes = entries("/proc").map(|process| process.join("ns/net"));
     [NAMED_DIR, "/run/docker/netns"].into_iter().flat_map(entries).chain(of_processes)
+}
+
+/// Finds the namespace that has the peer of one of the host's devices.
+pub(crate) fn of_peer(port: Ifindex) -> Result<NamespaceFds, &'static str> {
+    let id = peer_netns(port).ok_or("its interface is in no container")?;
+    let mut opened = all().filter_map(|path| open(&path).ok());
+    opened.find(|found| netns_id(found.netns()) == Some(id)).ok_or("its namespace has no path")
 }
 
 /// A container's network namespace, and an rtnetlink socket in it.

@@ -24,10 +24,10 @@ use overlay_host::{
         lookup::source_for,
         shaping::ifb_name,
         socket::RtnlError,
-        veth::{self, Created, VethError, VethSpec},
+        veth::{self, Created, ReplyRoute, VethError, VethSpec},
         wireguard::{DeviceConfig, WireguardError},
     },
-    netns::{NamespaceFds, reopen_via_helper},
+    netns::{NamespaceFds, peer_via_helper, reopen_via_helper},
     tap,
 };
 use overlay_model::{
@@ -113,6 +113,8 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     async fn adopt_limits(&self, binding: &Binding, port: Ifindex) -> anyhow::Result<()>;
     async fn foreign_links(&self, port: Ifindex, links: &Links) -> Option<BTreeSet<String>>;
     fn peer_netns(&self, port: Ifindex) -> Option<i32>;
+    /// Replaces the routes to the host in the container behind a port.
+    async fn route_replies(&self, port: Ifindex, routes: &[ReplyRoute]) -> anyhow::Result<()>;
 
     // Routes.
     async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError>;
@@ -300,6 +302,10 @@ impl HostNetwork for Host {
 
     fn peer_netns(&self, port: Ifindex) -> Option<i32> {
         peer_netns(port)
+    }
+
+    async fn route_replies(&self, port: Ifindex, routes: &[ReplyRoute]) -> anyhow::Result<()> {
+        Ok(Container::connect(&peer_via_helper(port).await?)?.route_replies(routes).await?)
     }
 
     async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError> {

@@ -87,9 +87,14 @@ impl Binding {
         attachment.config.starts_with(Attachment::NETAVARK_PREFIX).then_some(&attachment.container)
     }
 
-    /// The namespace path. It is unknown if a container engine moved the interface itself.
+    /// Whether a container engine moves the interface into the container itself, as Docker does.
+    pub(in crate::agent) fn is_handed_over(&self) -> bool {
+        self.netns.as_os_str().is_empty()
+    }
+
+    /// The namespace path. It is unknown if the interface was handed over.
     pub(in crate::agent) fn netns_path(&self) -> Option<String> {
-        Some(self.netns.display().to_string()).filter(|path| !path.is_empty())
+        (!self.is_handed_over()).then(|| self.netns.display().to_string())
     }
 }
 

@@ -134,8 +134,7 @@ impl Agent {
     /// Whether autoconfiguration must be turned off late, because the container's runtime has moved the interface itself.
     /// Only a cluster file can allow router advertisements.
     fn disables_autoconf(&self, id: &EndpointId) -> bool {
-        let is_moved =
-            self.endpoints.bindings().get(id).is_some_and(|binding| binding.netns_path().is_none());
+        let is_moved = self.endpoints.bindings().get(id).is_some_and(Binding::is_handed_over);
         let endpoint = self.state.cluster().and_then(|cluster| cluster.endpoints.get(id));
         is_moved
             && self.state.setup() == Setup::File

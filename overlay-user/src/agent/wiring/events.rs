@@ -79,7 +79,10 @@ impl Agent {
             Change::Underlay { rerouted: false } => {}
             Change::Underlay { rerouted: true } => self.routes_changed(),
             Change::LinkGone(gone) => self.forget_devices(|ifindex| ifindex == gone).await,
-            Change::Carrier(ifindex) => return self.carrier_changed(ifindex).await,
+            Change::Carrier(ifindex) => {
+                self.carrier_changed(ifindex).await;
+                return self.notify(Update::Carrier);
+            }
             Change::Lost => {
                 self.routes_changed();
                 match self.host.links().await {

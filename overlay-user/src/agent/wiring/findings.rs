@@ -60,6 +60,7 @@ impl Agent {
         let services: Vec<_> = ports
             .chain(self.gateway_bridge.port_notes(state))
             .chain(unrouted_note(state, &self.dns.sandboxes.all(), &self.host_routes))
+            .chain(self.reply_routes.failure.clone())
             .map(Finding::from)
             .chain(extended(ExtendedCode::AmbiguousBackend, report::ambiguous_backends(state)))
             .collect();

@@ -7,7 +7,7 @@ use super::{
 };
 
 /// All parts. Each comes after those whose results it uses, and the first stale one runs next.
-pub(in crate::agent) const PARTS: [&dyn Part; 14] = [
+pub(in crate::agent) const PARTS: [&dyn Part; 15] = [
     &devices::Devices,
     &underlay::Underlay,
     &dns::DnsDevice,
@@ -21,6 +21,7 @@ pub(in crate::agent) const PARTS: [&dyn Part; 14] = [
     &ipv6_ports::Ipv6Proxies,
     &announcements::Announcements,
     &dns::DnsServer,
+    &routes::Replies,
     &checks::Checks,
 ];
 /// This many leading parts install the datapath. `overlay upgrade` runs no other.
@@ -43,6 +44,8 @@ pub(in crate::agent) enum Update {
     Node,
     /// The host's devices, addresses, routes or neighbours.
     Netlink,
+    /// A port has gained or lost its carrier.
+    Carrier,
     /// The host's nftables.
     Ruleset,
     /// The results of the path probes.
@@ -69,6 +72,7 @@ impl Update {
             | Self::Bindings
             | Self::Node => true,
             Self::Netlink
+            | Self::Carrier
             | Self::Ruleset
             | Self::Probes
             | Self::Loaded

@@ -1,4 +1,4 @@
-//! The parts for the host's routes, and for the gateways' unreachable routes.
+//! The parts for the host's routes, for the containers' routes to the host, and for the gateways' unreachable routes.
 
 use async_trait::async_trait;
 use overlay_model::problem::ProblemCode;
@@ -57,6 +57,28 @@ impl Part for Routes {
 
     fn is_behind(&self, agent: &Agent) -> bool {
         agent.health.problem(ProblemCode::HostRoute).is_some()
+    }
+}
+
+/// Keeps the routes to the host in Docker's containers.
+pub(super) struct Replies;
+
+#[async_trait]
+impl Part for Replies {
+    fn name(&self) -> &'static str {
+        "the containers' routes to the host"
+    }
+
+    fn observe(&self, update: Update, _: &mut Agent) -> Due {
+        // A port gets its carrier when Docker has set the container's interface up.
+        Due::Soon.when(matches!(
+            update,
+            Update::Cluster | Update::LocalEndpoints | Update::Bindings | Update::Netlink | Update::Carrier
+        ))
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        agent.reply_routes.sync(&agent.state, agent.endpoints.bindings(), &*agent.host).await;
     }
 }
 

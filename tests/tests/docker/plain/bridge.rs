@@ -1,6 +1,6 @@
 //! Runs a generated Compose project on Docker's bridge on one host, and on our driver across two. After each command, the
 //! same containers must respond at the same names and ports, and see the same kind of source address. So must they for a
-//! client that resolves each name only once, as nginx does.
+//! client that resolves each name only once, as nginx does, and for a client on the container's host.
 
 use std::{collections::BTreeSet, fs};
 
@@ -27,6 +27,13 @@ for name in s0 s1; do {
     [ -s /resolved/$name ] || timeout 2 getent ahostsv4 $name | busybox awk 'NR == 1 { print $1 }' > /resolved/$name
     echo "cached $name: $(timeout 2 wget -qO- http://$(busybox cat /resolved/$name) 2> /dev/null | busybox cut -d' ' -f1)"
 } & done"#;
+/// Prints what responds to the host at a container's address in each network. Our internal networks are closed to the host.
+const HOST_PROBE: &str = r#"for network in back front; do {
+    [ "$(docker network inspect -f '{{.Internal}}' $1_$network 2> /dev/null)" = false ] || exit 0
+    address=$(docker inspect -f "{{with .NetworkSettings.Networks.$1_$network}}{{.IPAddress}}{{end}}" $1-$2-1)
+    [ -z "$address" ] || echo "from the host in $network: $(timeout 2 busybox wget -qO- http://$address | cut -d' ' -f1)"
+} & done
+wait"#;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
@@ -136,7 +143,9 @@ impl Side {
             let local = site
                 .sh(host, &format!("timeout 2 busybox wget -qO- http://127.0.0.1:{port} | cut -d' ' -f1"))?;
             let external = site.fetch(host, port).unwrap_or_default();
-            let all = format!("{}\nloopback: {local}\nexternal: {external}", inside.unwrap_or_default());
+            let direct = site.sh(host, &format!("bash host-probe {} {name}", self.project()))?;
+            let inside = inside.unwrap_or_default();
+            let all = format!("{inside}\nloopback: {local}\nexternal: {external}\n{direct}");
             Ok(all.lines().map(|line| format!("{name} {}", line.trim())).collect::<Vec<_>>())
         };
         let lines =
@@ -209,6 +218,7 @@ fn a_project_behaves_as_on_dockers_bridge() -> Result<()> {
         for engine in &site.hosts.lab.engines {
             let dir = engine.path("/run/work");
             fs::write(dir.join("probe"), format!("{CACHING_PROBE}\n{PROBE}\nwait"))?;
+            fs::write(dir.join("host-probe"), HOST_PROBE)?;
             fs::write(dir.join("Dockerfile"), "FROM nginx\nLABEL built=true\n")?;
             for side in Side::BOTH {
                 fs::write(dir.join(format!("{}.json", side.project())), side.file(seed).to_string())?;

@@ -14,7 +14,7 @@ use super::{
     Host,
     links::{Link, addresses, link_by_name},
     socket::{RtnlError, Verb},
-    veth::{dns_redirect, gateway_routes},
+    veth::{ReplyRoute, dns_redirect, gateway_routes, host_replies},
 };
 use crate::netns::NamespaceFds;
 
@@ -76,6 +76,11 @@ impl Container {
         let device = |mac: MacAddr| Some(links.iter().find(|link| link.mac == Some(mac))?.ifindex);
         let servers = servers.iter().map(|(server, mac)| (*server, mac.and_then(device))).collect();
         dns_redirect::replace(&self.0.rtnl, &servers).await
+    }
+
+    /// Routes the packets for the host through exactly these paths.
+    pub async fn route_replies(&self, paths: &[ReplyRoute]) -> Result<(), RtnlError> {
+        host_replies::replace(&self.0.rtnl, paths).await
     }
 
     /// Brings the device with this MAC address up or down, if there is one.

@@ -109,7 +109,7 @@ pub fn peer_netns(device: Ifindex) -> Option<i32> {
 }
 
 /// The ID that this namespace has for another one.
-pub(super) fn netns_id(netns: BorrowedFd<'_>) -> Option<i32> {
+pub(crate) fn netns_id(netns: BorrowedFd<'_>) -> Option<i32> {
     let mut request = NsidMessage::default();
     request.attributes.push(NsidAttribute::Fd(netns.as_raw_fd().try_into().ok()?));
     let replies = generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetNsId(request), 0).ok()?;

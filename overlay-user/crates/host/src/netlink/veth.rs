@@ -7,6 +7,7 @@ pub(super) mod dns_redirect;
 mod error;
 pub(super) mod gateway_routes;
 pub(super) mod host_end;
+pub(super) mod host_replies;
 mod interface;
 pub(super) mod pair;
 mod routes;
@@ -18,6 +19,7 @@ pub use autoconf::{disable_autoconf, may_autoconfigure};
 pub use error::VethError;
 pub use gateway_routes::{DefaultRoute, Routing};
 pub use host_end::host_mac;
+pub use host_replies::ReplyRoute;
 pub use pair::{NetkitSupport, Pair};
 
 use super::{

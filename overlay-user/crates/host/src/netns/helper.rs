@@ -21,7 +21,7 @@ use overlay_util::fds::{recv_with_fds, send_with_fds};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tokio::io::Interest;
 
-use super::{NamespaceFds, NetnsError, open};
+use super::{NamespaceFds, NetnsError, of_peer, open};
 use crate::{
     netlink::{generic, veth::disable_on_peer},
     resolver::ResolverSockets,
@@ -65,6 +65,18 @@ pub fn helper_no_autoconf(port: Ifindex) -> Result<(), NetnsError> {
 /// Turns IPv6 address autoconfiguration off on the peer of a port, whose namespace is not known.
 pub async fn no_autoconf_via_helper(port: Ifindex) -> Result<(), NetnsError> {
     run(format!("--no-autoconf={}", port.0).as_ref()).await.map(drop)
+}
+
+/// Implements `overlay netns-helper --peer PORT`: sends the namespace that has the peer of a port.
+pub fn helper_peer(port: Ifindex) -> Result<(), NetnsError> {
+    reply(of_peer(port).map_err(|why| NetnsError::Helper(why.to_owned())), |namespace| {
+        namespace.as_fds().into()
+    })
+}
+
+/// Opens the namespace that has the peer of a port.
+pub async fn peer_via_helper(port: Ifindex) -> Result<NamespaceFds, NetnsError> {
+    NamespaceFds::from_received(run(format!("--peer={}", port.0).as_ref()).await?)
 }
 
 /// Implements `overlay netns-helper --resolver PATH`: waits for a namespace, and sends `ResolverSockets` in it.

@@ -22,7 +22,7 @@ use overlay_host::{
         host_routes::HostRoute,
         links::{DeviceAddress, Link, UnderlayLink},
         socket::RtnlError,
-        veth::{Created, VethError, VethSpec},
+        veth::{Created, ReplyRoute, VethError, VethSpec},
         wireguard::{DEVICES, DeviceConfig, WireguardError},
     },
     netns::NamespaceFds,
@@ -265,6 +265,10 @@ impl HostNetwork for FakeHost {
 
     fn peer_netns(&self, _: Ifindex) -> Option<i32> {
         None
+    }
+
+    async fn route_replies(&self, _: Ifindex, _: &[ReplyRoute]) -> anyhow::Result<()> {
+        anyhow::bail!("the fake host has no container namespaces")
     }
 
     async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError> {

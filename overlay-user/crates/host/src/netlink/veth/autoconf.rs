@@ -11,7 +11,7 @@ use overlay_common::MacAddr;
 use overlay_model::tables::Ifindex;
 
 use super::super::{
-    links::{Link, addresses, link_by_index, link_by_name, netns_id, peer_netns},
+    links::{Link, addresses, link_by_index, link_by_name},
     socket::{Rtnl, Verb},
 };
 use crate::netns::{self, NamespaceFds};
@@ -42,10 +42,7 @@ async fn disable(netns: &Path, ifname: &str, allowed_ips: &[String]) -> Result<(
 /// Finds the peer of one of the host's devices among all namespaces, and turns its autoconfiguration off.
 pub(crate) async fn disable_on_peer(port: Ifindex) -> Result<NamespaceFds, Box<dyn Error>> {
     let peer = link_by_index(&Rtnl::open()?, port).await?.and_then(|port| port.peer);
-    let (peer, id) = peer.zip(peer_netns(port)).ok_or("its interface is in no container")?;
-    let mut all = netns::all().filter_map(|path| netns::open(&path).ok());
-    let namespace =
-        all.find(|found| netns_id(found.netns()) == Some(id)).ok_or("its namespace has no path")?;
+    let (peer, namespace) = (peer.ok_or("its interface is gone")?, netns::of_peer(port)?);
     let link = link_by_index(&namespace.connect()?, peer).await?.ok_or("its interface is gone")?;
     disable_on(&namespace, &link).await.map(|()| namespace)
 }

@@ -250,7 +250,7 @@ impl Route {
     }
 }
 
-const fn table_of(device: Ifindex) -> u32 {
+pub(super) const fn table_of(device: Ifindex) -> u32 {
     TABLE_BASE + device.0
 }
 

@@ -1,0 +1,125 @@
+//! Lets the host connect to each address of a Docker container that is in several networks, as on Docker's bridges.
+//!
+//! Docker gives a container one default route, so each further network needs a route for the replies to the host. The other
+//! runtimes' containers get routing rules from their plugin.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use overlay_host::netlink::veth::ReplyRoute;
+use overlay_model::{
+    cluster::{Cluster, Endpoint},
+    problem::{Problem, ProblemCode},
+    tables::{Ifindex, state::State},
+};
+use overlay_util::words::quoted;
+
+use super::{edge::HostNetwork, endpoints::Bindings};
+
+/// The host's ID for a container's namespace.
+type NetnsId = i32;
+
+/// An interface that Docker has moved into its container and set up.
+#[derive(Clone, Copy)]
+struct Interface {
+    netns: NetnsId,
+    /// The index in the container.
+    device: Ifindex,
+}
+
+/// An endpoint of a container.
+struct Attached<'c> {
+    endpoint: &'c Endpoint,
+    port: Ifindex,
+    device: Ifindex,
+}
+
+#[derive(Default)]
+pub(super) struct ReplyRoutes {
+    /// By their ports.
+    interfaces: BTreeMap<Ifindex, Interface>,
+    /// An interface that is created again has another port, and may have its former index and address, but has no routes.
+    installed: BTreeMap<NetnsId, Vec<(Ifindex, ReplyRoute)>>,
+    /// A container that the last sync could not update.
+    pub(super) failure: Option<Problem>,
+}
+
+impl ReplyRoutes {
+    pub(super) async fn sync(&mut self, state: &State, bindings: &Bindings, host: &dyn HostNetwork) {
+        let Some(cluster) = state.cluster() else { return };
+        let containers = self.containers(state, cluster, bindings, host).await;
+        self.installed.retain(|netns, _| containers.contains_key(netns));
+        self.failure = None;
+        for (netns, attached) in containers {
+            let (desired, installed) =
+                (desired(cluster, &attached, host), self.installed.entry(netns).or_default());
+            let Some(first) = attached.first().filter(|_| desired != *installed) else { continue };
+            let routes: Vec<_> = desired.iter().map(|(_, route)| *route).collect();
+            match host.route_replies(first.port, &routes).await {
+                Ok(()) => *installed = desired,
+                Err(error) => self.failure = Some(failure(first.endpoint, &error)),
+            }
+        }
+    }
+
+    /// Groups the endpoints of Docker's containers by namespace.
+    async fn containers<'c>(
+        &mut self,
+        state: &State,
+        cluster: &'c Cluster,
+        bindings: &Bindings,
+        host: &dyn HostNetwork,
+    ) -> BTreeMap<NetnsId, Vec<Attached<'c>>> {
+        let (known, mut containers) = (std::mem::take(&mut self.interfaces), BTreeMap::<_, Vec<_>>::new());
+        for (id, _) in bindings.iter().filter(|(_, binding)| binding.is_handed_over()) {
+            let Some((endpoint, port)) = cluster.endpoints.get(id).zip(state.bound(id)) else { continue };
+            let interface = match known.get(&port) {
+                Some(interface) => Some(*interface),
+                None => find_interface(port, host).await,
+            };
+            if let Some(interface @ Interface { netns, device }) = interface {
+                self.interfaces.insert(port, interface);
+                containers.entry(netns).or_default().push(Attached { endpoint, port, device });
+            }
+        }
+        containers
+    }
+}
+
+async fn find_interface(port: Ifindex, host: &dyn HostNetwork) -> Option<Interface> {
+    let netns = host.peer_netns(port)?;
+    let link = host.container_ends(&[port]).await.remove(&port)?.link;
+    link.up.then_some(Interface { netns, device: link.ifindex })
+}
+
+/// The routes of one container, each with its port. A container with one interface needs none.
+fn desired(
+    cluster: &Cluster,
+    attached: &[Attached<'_>],
+    host: &dyn HostNetwork,
+) -> Vec<(Ifindex, ReplyRoute)> {
+    if matches!(attached, [only] if only.endpoint.bypasses.is_empty()) {
+        return Vec::new();
+    }
+    let mut routes = Vec::new();
+    for Attached { endpoint, port, device } in attached {
+        // With host access, the host has an address in the subnet.
+        let network = cluster.networks.get(endpoint.id().network());
+        let Some(network) = network.filter(|network| network.egress && !network.host) else { continue };
+        let route = |ip: &IpAddr| {
+            let gateway = network.gateways.iter().find(|gateway| gateway.is_ipv4() == ip.is_ipv4())?;
+            Some((*port, ReplyRoute::new(*device, *ip, *gateway, host.source_for(*gateway)?)))
+        };
+        routes.extend(endpoint.ips.iter().filter_map(route));
+    }
+    routes
+}
+
+fn failure(endpoint: &Endpoint, error: &anyhow::Error) -> Problem {
+    let name = quoted(&endpoint.name.clone().unwrap_or_else(|| endpoint.id().to_string()));
+    let message = format!(
+        "unlike on a bridge, this host reaches container {name} only in the network of its default route: cannot add routes in the container: {error}"
+    );
+    Problem::new(ProblemCode::OptionIgnored, message).with_fix(
+        "if a program on the host connects to another address of the container, restart the container",
+    )
+}
