@@ -8,6 +8,7 @@ mod conflicts;
 mod deferred;
 mod endpoint;
 mod engine_state;
+mod freed;
 mod gateway_bridge;
 mod guard;
 mod hosts;
@@ -36,7 +37,7 @@ use overlay_api::types::NewNetwork;
 pub(super) use self::deferred::{is_placeholder, placeholder};
 #[cfg(feature = "decoders")]
 pub(super) use self::network::network_of;
-use self::{problems::Problems, rejoin::Rejoins};
+use self::{freed::Freed, problems::Problems, rejoin::Rejoins};
 use super::{
     agent::{AgentApi, AgentError},
     engine::Dockerd,
@@ -85,6 +86,7 @@ pub(super) struct Driver<A> {
     allocated: Mutex<BTreeMap<String, NewNetwork>>,
     /// Held while they are created.
     creating: tokio::sync::Mutex<()>,
+    freed: Mutex<Freed>,
     /// Set after each allocation.
     pub(super) allocations: Part<()>,
     /// The names of Docker's own overlay networks by VNI, as last listed by the engine.
@@ -128,6 +130,7 @@ impl<A: AgentApi> Driver<A> {
             awaited_lines: Mutex::default(),
             allocated: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
+            freed: Mutex::default(),
             allocations: Part::default(),
             builtin_vnis: Mutex::default(),
             running: Mutex::default(),

@@ -2,6 +2,7 @@
 //! command, but only `watch` queries the engine.
 
 mod allocated;
+mod freed;
 mod leadership;
 mod links;
 mod lost;
@@ -70,6 +71,7 @@ fn start_swarm_jobs(driver: &Arc<Driver<impl AgentApi>>, always: &Part<()>) -> V
         spawn::<watch::CheckLeadership>(driver, always, None),
         spawn::<watch::CheckAllocator>(driver, host_events, None),
         spawn::<allocated::Allocated>(driver, &driver.allocations, None),
+        spawn::<freed::FreedNetworks>(driver, &parts.swarm, None),
         spawn::<services::Services>(driver, &parts.swarm, Some(swarm_events)),
         spawn::<policy_labels::Policies>(driver, &parts.swarm, Some(swarm_events)),
         spawn::<publish::Publish>(driver, &parts.ports, Some(swarm_events)),

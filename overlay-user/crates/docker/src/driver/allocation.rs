@@ -31,6 +31,7 @@ impl<A: AgentApi> Driver<A> {
     /// Allocates a network for the whole swarm. The returned options pass its VNI to every node.
     pub(crate) async fn allocate_network(&self, request: AllocateNetwork) -> DriverResult<Allocated> {
         let network = request.network_id.clone();
+        self.freed().remove(&network);
         let done = self.allocate(request).await;
         self.set_refusal(network, done.as_ref().err());
         self.allocations.set(());
@@ -144,6 +145,7 @@ impl<A: AgentApi> Driver<A> {
     /// Deletes a network from the whole swarm.
     pub(crate) async fn free_network(&self, request: NetworkRequest) -> DriverResult<()> {
         self.allocated().remove(&request.network_id);
+        self.freed().insert(&request.network_id);
         self.schedule_delete(PendingDelete::Network(request.network_id), |_| {})?;
         self.delete_pending().await;
         Ok(())

@@ -3,6 +3,7 @@
 mod allocator;
 mod egress;
 mod fake;
+mod freed;
 mod histories;
 mod parity;
 mod runner;
