@@ -49,7 +49,7 @@ impl<A: AgentApi> Driver<A> {
             }
             match self.agent.delete_network(&network.name).await {
                 Ok(()) => {
-                    tracing::info!(network = network.name, "deleted a network that the swarm has freed")
+                    tracing::info!(network = network.name, "deleted a network that the swarm has freed");
                 }
                 Err(AgentError::Missing(_) | AgentError::Refused(_)) => {}
                 Err(error @ AgentError::Unavailable(_)) => return Err(error),
