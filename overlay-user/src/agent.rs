@@ -34,6 +34,7 @@ pub(crate) mod preflight;
 mod presence;
 mod reconciler;
 mod recovery;
+mod remote_ports;
 mod reply_routes;
 mod report;
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod ipv6_ports;
 mod nodes;
 pub(super) mod part;
 mod recovery;
+mod remote_ports;
 mod routes;
 pub(super) mod schedule;
 mod status;
@@ -59,6 +60,7 @@ use super::{
     preflight,
     reconciler::Reconciler,
     recovery::Recovery,
+    remote_ports::RemotePorts,
     reply_routes::ReplyRoutes,
     underlay::UnderlayManager,
     unreachable::UnreachableRoutes,
@@ -95,6 +97,7 @@ pub(super) struct Agent {
     docker_drops: DockerDrops,
     host_routes: HostRoutes,
     ipv6_ports: Ipv6Ports,
+    remote_ports: RemotePorts,
     reply_routes: ReplyRoutes,
     /// The networks whose gateway may stand for the host. No earlier version has created them.
     new_networks: BTreeSet<String>,
@@ -159,6 +162,7 @@ impl Agent {
             gateway_bridge: GatewayBridge::default(),
             ipv6_ports: Ipv6Ports::default(),
             new_networks: BTreeSet::new(),
+            remote_ports: RemotePorts::default(),
             reply_routes: ReplyRoutes::default(),
             host_routes: HostRoutes::default(),
             unreachable: UnreachableRoutes::open(&paths.state_dir, &mut state),

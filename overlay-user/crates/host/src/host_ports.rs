@@ -1,5 +1,7 @@
 //! Reserves host ports by binding sockets, so that no other process takes them, and finds the process that uses a port.
 
+mod servers;
+
 use std::{
     collections::BTreeSet,
     fmt, fs,
@@ -13,6 +15,8 @@ use rustix::{
     io::Errno,
     net::{AddressFamily, SocketFlags, SocketType, bind, ipproto, socket_with, sockopt},
 };
+
+pub use self::servers::with_server;
 
 /// The socket tables in `/proc/net`, each with the state of a listening socket: `TCP_LISTEN`, or `TCP_CLOSE` for
 /// unconnected UDP.
@@ -117,7 +121,7 @@ impl Sockets {
     /// Reads the socket tables. An unreadable table, such as `tcp6` without IPv6, counts as empty.
     pub fn read() -> Self {
         let sockets = LISTS.into_iter().flat_map(|(list, protocol, listen_state)| {
-            let text = fs::read_to_string(format!("/proc/thread-self/net/{list}")).unwrap_or_default();
+            let text = fs::read_to_string(list_path(list)).unwrap_or_default();
             read(&text, protocol, listen_state)
         });
         Self(sockets.collect())
@@ -130,7 +134,7 @@ impl Sockets {
 
     /// The ports that have a server at an address other than loopback.
     pub fn open_ports(&self) -> BTreeSet<(u16, Protocol)> {
-        let open = self.0.iter().filter(|socket| socket.listening && !socket.at.ip().is_loopback());
+        let open = self.0.iter().filter(|socket| socket.is_open());
         open.map(|socket| (socket.at.port(), socket.protocol)).collect()
     }
 
@@ -195,9 +199,18 @@ fn conflicts(socket: SocketAddr, requested: SocketAddr) -> bool {
     socket.port() == requested.port() && covers
 }
 
-/// Parses a socket table (`get_tcp4_sock`).
+fn list_path(list: &str) -> String {
+    format!("/proc/thread-self/net/{list}")
+}
+
+/// Parses a socket table.
 fn read(text: &str, protocol: Protocol, listen_state: &str) -> Vec<Socket> {
-    let socket = |line: &str| {
+    text.lines().filter_map(|line| Socket::parse(line, protocol, listen_state)).collect()
+}
+
+impl Socket {
+    /// Parses a line of a socket table (`get_tcp4_sock`). The heading is no socket.
+    fn parse(line: &str, protocol: Protocol, listen_state: &str) -> Option<Self> {
         let mut words = line.split_ascii_whitespace();
         let address = |word: &str| {
             let (address, port) = word.split_once(':')?;
@@ -211,9 +224,13 @@ fn read(text: &str, protocol: Protocol, listen_state: &str) -> Vec<Socket> {
             [SYN_SENT, SYN_RECV].into_iter().find(|known| *known == state),
             words.nth(2)?.parse().ok()?,
         );
-        Some(Socket { protocol, at, listening, has_backlog, remote, handshake, retransmissions, inode })
-    };
-    text.lines().skip(1).filter_map(socket).collect()
+        Some(Self { protocol, at, listening, has_backlog, remote, handshake, retransmissions, inode })
+    }
+
+    /// Whether it is a server at an address other than loopback.
+    const fn is_open(&self) -> bool {
+        self.listening && !self.at.ip().is_loopback()
+    }
 }
 
 /// Parses an address in the kernel's format: 32-bit words in host byte order.

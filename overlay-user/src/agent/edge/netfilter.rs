@@ -17,7 +17,10 @@ use overlay_host::{
     host_ports,
     netlink::{device_index, sysctl},
 };
-use overlay_model::{cluster::Protocol, problem::Problem};
+use overlay_model::{
+    cluster::{NodePort, Protocol},
+    problem::Problem,
+};
 use rustix::io::Errno;
 
 /// Binds a port of the host.
@@ -39,6 +42,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn ignored_rules(&self) -> Vec<Problem>;
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
     fn reserve(&self) -> Reserve;
+    fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort>;
 
     // Sysctls.
     fn forwarding(&self, family: Family) -> Forwarding;
@@ -112,6 +116,10 @@ impl Netfilter for Nftables {
 
     fn reserve(&self) -> Reserve {
         host_ports::reserve
+    }
+
+    fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort> {
+        host_ports::with_server(ports)
     }
 
     fn forwarding(&self, family: Family) -> Forwarding {

@@ -3,15 +3,17 @@
 use async_trait::async_trait;
 
 use super::{
-    Agent, announcements, bypasses, checks, devices, dns, firewall, ipv6_ports, routes, tables, underlay,
+    Agent, announcements, bypasses, checks, devices, dns, firewall, ipv6_ports, remote_ports, routes, tables,
+    underlay,
 };
 
 /// All parts. Each comes after those whose results it uses, and the first stale one runs next.
-pub(in crate::agent) const PARTS: [&dyn Part; 15] = [
+pub(in crate::agent) const PARTS: [&dyn Part; 16] = [
     &devices::Devices,
     &underlay::Underlay,
     &dns::DnsDevice,
     &routes::Unreachable,
+    &remote_ports::RemotePorts,
     &tables::Tables,
     &devices::Mtus,
     &underlay::Keys,
@@ -25,7 +27,7 @@ pub(in crate::agent) const PARTS: [&dyn Part; 15] = [
     &checks::Checks,
 ];
 /// This many leading parts install the datapath. `overlay upgrade` runs no other.
-pub(super) const DATAPATH_PARTS: usize = 6;
+pub(super) const DATAPATH_PARTS: usize = 7;
 
 /// What has changed. The state has the new values already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

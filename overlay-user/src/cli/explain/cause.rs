@@ -9,7 +9,7 @@ mod routes;
 
 use std::net::IpAddr;
 
-use overlay_api::types::{EndpointInfo, EndpointState, NetworkInfo, Problem};
+use overlay_api::types::{EndpointInfo, EndpointState, NetworkInfo, Problem, TracedPacket};
 use overlay_common::dns;
 use overlay_host::traffic::{Outcome, Probe};
 use overlay_model::problem::{Cause, ProblemCode};
@@ -157,8 +157,22 @@ fn refine(guess: Problem, path: &Path, evidence: &Evidence) -> Problem {
         cause.fix = loopback_remedy(path);
     } else if cause.is(Cause::NoListener) && evidence.translated(path.probe) != path.probe {
         cause.fix = format!("correct the target port of service {}, or {}", path.to, cause.fix);
+    } else if cause.is(Cause::NoListener) && may_expect_remote_port(path, evidence) {
+        let remote = "if the port belongs to a service on another host, use that service's name, because `ports:` opens the port only on the container's own host";
+        cause.fix = format!("{remote}; otherwise {}", cause.fix);
     }
     cause
+}
+
+/// Whether a Compose service has probed its own host, and that host has no server on the port.
+fn may_expect_remote_port(path: &Path, evidence: &Evidence) -> bool {
+    let is_refused = |packet: &TracedPacket| {
+        packet.is_host
+            && packet.place == path.from.node
+            && packet.fault.as_ref().is_some_and(|it| it.is(Cause::NoListener))
+    };
+    path.from.service.as_ref().is_some_and(|it| it.contains('/'))
+        && evidence.kernel.packets.iter().any(is_refused)
 }
 
 fn without_trace(path: &Path, evidence: &Evidence) -> Problem {

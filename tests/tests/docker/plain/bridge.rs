@@ -1,6 +1,7 @@
 //! Runs a generated Compose project on Docker's bridge on one host, and on our driver across two. After each command, the
 //! same containers must respond at the same names and ports, and see the same kind of source address. So must they for a
-//! client that resolves each name only once, as nginx does, and for a client on the container's host.
+//! client that resolves each name only once, as nginx does, for a client on the container's host, and for a container that connects
+//! to a published port at its own host.
 
 use std::{collections::BTreeSet, fs};
 
@@ -17,6 +18,7 @@ use crate::{cli::is_ours, standalone::DRIVER};
 
 const SERVICES: [&str; 3] = ["s0", "s1", "s2"];
 const NETWORKS: [&str; 2] = ["back", "front"];
+const ICC: &str = "com.docker.network.bridge.enable_icc";
 const COMMANDS: [&str; 8] = ["restart", "recreate", "stop", "scale", "run", "build", "down", "reboot"];
 /// Prints what responds at each name. The container's own addresses are replaced.
 const PROBE: &str = r#"own=$(busybox ip -o -4 address | busybox awk -F '[ /]+' '{ printf "s/ %s$/ itself/;", $4 }')
@@ -133,7 +135,7 @@ impl Side {
         file
     }
 
-    fn observe(self, site: &ComposeLab) -> Result<BTreeSet<String>> {
+    fn observe(self, site: &ComposeLab, file: &Value) -> Result<BTreeSet<String>> {
         let names = SERVICES.map(|name| format!("{name} host-{name} {name}-back {name}-front")).join(" ");
         let of_service = |&index: &usize| {
             let (host, port, name) = (self.host(index), self.port(index), SERVICES[index]);
@@ -144,13 +146,34 @@ impl Side {
                 .sh(host, &format!("timeout 2 busybox wget -qO- http://127.0.0.1:{port} | cut -d' ' -f1"))?;
             let external = site.fetch(host, port).unwrap_or_default();
             let direct = self.host_probe(site, host, name)?;
-            let inside = inside.unwrap_or_default();
-            let all = format!("{inside}\nloopback: {local}\nexternal: {external}\n{direct}");
+            let (inside, ports) = (inside.unwrap_or_default(), self.port_probe(site, file, index)?);
+            let all = format!("{inside}\nloopback: {local}\nexternal: {external}\n{direct}\n{ports}");
             Ok(all.lines().map(|line| format!("{name} {}", line.trim())).collect::<Vec<_>>())
         };
         let lines =
             map_parallel(&[0, 1, 2], SERVICES.len(), of_service).into_iter().collect::<Result<Vec<_>>>()?;
         Ok(lines.into_iter().flatten().collect())
+    }
+
+    /// What responds to a service at its own host, at the ports of the services that are in all of its networks.
+    fn port_probe(self, site: &ComposeLab, file: &Value, client: usize) -> Result<String> {
+        let is_in =
+            |service: usize, network| file["services"][SERVICES[service]]["networks"].get(network).is_some();
+        // A bridge lets `docker-proxy` relay between containers that must not reach each other.
+        let is_open = |network| file["networks"][network]["driver_opts"].get(ICC).is_none();
+        let is_reached = |server: &usize| {
+            *server != client
+                && NETWORKS.into_iter().all(|it| !is_in(client, it) || is_in(*server, it) && is_open(it))
+        };
+        let (host, container) = (self.host(client), format!("{}-{}-1", self.project(), SERVICES[client]));
+        let probe = |server| {
+            let fetch = format!(
+                "docker exec {container} timeout 2 wget -qO- http://172.17.0.1:{}",
+                self.port(server)
+            );
+            Ok(format!("port of s{server}: {}\n", site.sh(host, &format!("{fetch} | cut -d' ' -f1"))?))
+        };
+        (0..SERVICES.len()).filter(is_reached).map(probe).collect()
     }
 
     /// What responds to the host at each address of a service's container, over TCP and UDP.
@@ -205,14 +228,14 @@ fn reboot(site: &ComposeLab, host: usize) -> Result<()> {
 }
 
 /// Returns the number of responses, once both projects give the same ones.
-fn compare(site: &ComposeLab, command: &str) -> Result<usize> {
+fn compare(site: &ComposeLab, file: &Value, command: &str) -> Result<usize> {
     until("both projects behave alike", CONVERGE_TIMEOUT, || {
         let observe = |side: &Side| {
             // After any other command, the bridge may give a container another address too.
             if !matches!(command, "restart" | "recreate") {
                 side.forget_addresses(site);
             }
-            side.observe(site)
+            side.observe(site, file)
         };
         let seen = map_parallel(&Side::BOTH, 2, observe).into_iter().collect::<Result<Vec<_>>>()?;
         let only = |one: usize| seen[one].difference(&seen[1 - one]).collect::<Vec<_>>();
@@ -244,7 +267,7 @@ fn a_project_behaves_as_on_dockers_bridge() -> Result<()> {
             let cached = ["recreate", "restart"].into_iter().position(|other| other == command);
             let service = cached.unwrap_or((step + seed as usize / 2) % SERVICES.len());
             let applied = Side::BOTH.into_iter().try_for_each(|side| side.apply(&site, command, service));
-            let compared = applied.and_then(|()| compare(&site, command));
+            let compared = applied.and_then(|()| compare(&site, &Side::Bridge.file(seed), command));
             responses += compared
                 .with_context(|| format!("seed {seed}, after {command}: {}", Side::Ours.file(seed)))?;
         }

@@ -81,6 +81,17 @@ impl Translation {
     pub fn is_loopback(&self) -> bool {
         self.address.is_some_and(|address| address.is_loopback())
     }
+
+    /// The host's port.
+    #[doc(hidden)]
+    pub const fn at(&self) -> NodePort {
+        NodePort { port: self.port, protocol: self.protocol }
+    }
+
+    /// Whether the rule applies to an address of the host.
+    pub(crate) fn is_open_at(&self, ip: IpAddr) -> bool {
+        ip.is_ipv4() == self.to.is_ipv4() && self.address.is_none_or(|only| only == ip)
+    }
 }
 
 impl NodeFrontend {

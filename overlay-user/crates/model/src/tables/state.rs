@@ -35,6 +35,7 @@ mod policy;
 mod problems;
 mod published;
 mod remote;
+mod remote_ports;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -93,13 +94,14 @@ pub struct State {
     allowed_ip_counts: Counts,
     /// The networks in which an endpoint lists its host ports.
     with_host_ports: BTreeSet<String>,
-    /// Those, and the networks that have services.
+    /// Those, and the networks that have services or remote ports.
     with_services: BTreeSet<String>,
     /// The networks whose gateway routes to services: those of a routed network, or VIPs outside the pod CIDRs.
     with_routed_services: BTreeSet<String>,
     /// The networks that external clients enter.
     published: BTreeSet<String>,
     host_gateways: host_gateway::HostGateways,
+    remote_ports: remote_ports::RemotePorts,
     direct: direct::DirectNetworks,
     named_ports: policy::NamedPorts,
     revision: Revision,
@@ -156,6 +158,7 @@ impl State {
             with_routed_services: BTreeSet::new(),
             published: BTreeSet::new(),
             host_gateways: BTreeMap::new(),
+            remote_ports: BTreeMap::new(),
             direct: direct::DirectNetworks::default(),
             named_ports: policy::NamedPorts::default(),
             revision: Revision::default(),
@@ -297,7 +300,7 @@ impl State {
     fn update_service_networks(&mut self) {
         let Some(cluster) = &self.cluster else { return };
         self.with_services = cluster.services.keys().map(|id| id.network().to_owned()).collect();
-        self.with_services.extend(self.with_host_ports.iter().cloned());
+        self.with_services.extend(self.with_host_ports.iter().chain(self.remote_ports.keys()).cloned());
         let routes = cluster.routes.iter().flat_map(|route| {
             let [one, other] = route.names();
             [(one, other), (other, one)]

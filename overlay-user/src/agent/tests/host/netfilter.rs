@@ -14,6 +14,7 @@ use overlay_host::{
     },
     forwarding::{Family, Forwarding},
 };
+use overlay_model::cluster::NodePort;
 use rustix::io::Errno;
 
 use super::FakeHost;
@@ -92,6 +93,10 @@ impl Netfilter for FakeHost {
 
     fn reserve(&self) -> Reserve {
         |_, at| if at.port() < 1024 { Err(Errno::ACCESS) } else { Ok(None) }
+    }
+
+    fn with_server(&self, _: &BTreeSet<NodePort>) -> BTreeSet<NodePort> {
+        BTreeSet::new()
     }
 
     fn forwarding(&self, family: Family) -> Forwarding {

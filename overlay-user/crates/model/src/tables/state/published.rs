@@ -133,6 +133,7 @@ impl State {
             with_host_ports(cluster)
                 .for_each(|endpoint| self.add_host_ports(tables, cluster, underlay, endpoint));
         }
+        self.add_remote_ports(tables, cluster, underlay);
         close_dead_ports(tables, cluster);
         if tables.published.len() > count {
             let nodes = cluster.nodes.values().filter(|node| node.kind == NodeKind::Agent);
@@ -174,14 +175,11 @@ fn host_port_entries(
     ips: &[IpAddr],
 ) -> PublishedPorts {
     let mut entries = PublishedPorts::new();
-    for Translation { protocol, address, port, to, .. } in
-        ports.ports().flat_map(|port| port.translations(ips))
-    {
-        let is_open = |ip: &&IpAddr| ip.is_ipv4() == to.is_ipv4() && address.is_none_or(|only| only == **ip);
-        for ip in addresses.iter().filter(is_open) {
+    for rule in ports.ports().flat_map(|port| port.translations(ips)) {
+        for ip in addresses.iter().filter(|ip| rule.is_open_at(**ip)) {
             entries.insert(
-                from_container(NodePort { port, protocol }, *ip),
-                Some(PublishedTarget::container(to, network.vni)),
+                from_container(rule.at(), *ip),
+                Some(PublishedTarget::container(rule.to, network.vni)),
             );
         }
     }
@@ -207,7 +205,7 @@ pub(super) const fn node_address(address: IpAddr) -> PublishedMatch {
     PublishedMatch { protocol: PublishedKey::FROM_CONTAINER, ..PublishedMatch::host_address(address) }
 }
 
-const fn from_container(at: NodePort, address: IpAddr) -> PublishedMatch {
+pub(super) const fn from_container(at: NodePort, address: IpAddr) -> PublishedMatch {
     PublishedMatch {
         protocol: at.protocol.number() | PublishedKey::FROM_CONTAINER,
         port: at.port,
@@ -225,7 +223,7 @@ pub(super) fn node_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
 }
 
 /// The addresses at which this host's published ports are open.
-fn host_addresses(underlay: &Underlay) -> impl Iterator<Item = IpAddr> {
+pub(super) fn host_addresses(underlay: &Underlay) -> impl Iterator<Item = IpAddr> {
     underlay.local_ips.iter().copied().filter(|ip| match ip {
         IpAddr::V4(ip) => !ip.is_loopback(),
         IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
