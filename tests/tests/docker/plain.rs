@@ -15,6 +15,7 @@ mod podman;
 mod published;
 mod readme;
 mod remote_host;
+mod remote_ports;
 mod requests;
 mod resolvers;
 mod several_networks;

@@ -6,6 +6,7 @@
 mod deadline;
 mod document;
 mod resettable;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +58,8 @@ fn name(path: &Path) -> String {
 pub(crate) struct Project {
     services: BTreeMap<String, Declared>,
     volumes_with_driver: BTreeSet<String>,
+    /// The Compose files, their environment files, and the paths that the services mount.
+    settings: BTreeSet<PathBuf>,
     /// The first fault. The other files still count.
     fault: Option<Fault>,
 }
@@ -119,6 +122,11 @@ impl Project {
         })
     }
 
+    /// The first port of its host that a service publishes.
+    pub(crate) fn first_port(&self, service: &str) -> Option<u16> {
+        self.services.get(service)?.host_ports.first().copied()
+    }
+
     /// The service that publishes a port of its host.
     pub(crate) fn publisher(&self, port: u16) -> Option<&String> {
         self.services.iter().find(|(_, it)| it.host_ports.contains(&port)).map(|(name, _)| name)
@@ -152,6 +160,7 @@ impl Reader {
                 self.add_file(&included, included.parent().unwrap_or(dir));
             }
         }
+        self.project.settings.insert(dir.join(".env"));
         self.project.volumes_with_driver.extend(document.volumes_with_driver().cloned());
         for (name, service) in document.services() {
             self.add_service(name, service, path, dir);
@@ -168,6 +177,8 @@ impl Reader {
                 self.add_service(name, &base, path, dir);
             }
         }
+        let files = service.env_files().chain(service.mounts().map(|(source, _)| source));
+        self.project.settings.extend(files.map(|file| dir.join(file)));
         let declared = self.project.services.entry(name.to_owned()).or_default();
         if let Some(links) = service.links() {
             declared.last_list = declared.links.len();
@@ -186,6 +197,7 @@ impl Reader {
     }
 
     fn document(&mut self, path: &Path) -> Option<&Document> {
+        self.project.settings.insert(path.to_owned());
         let document = self.documents.entry(path.to_owned()).or_insert_with(|| {
             let bytes = read_file(path).map_err(|error| Fault::Unreadable(path.to_owned(), error.kind()))?;
             Document::parse(&bytes).ok_or_else(|| Fault::Invalid(path.to_owned()))

@@ -8,6 +8,7 @@ mod conflicts;
 mod deferred;
 mod endpoint;
 mod engine_state;
+mod expected_subnet;
 mod freed;
 mod gateway_bridge;
 mod guard;

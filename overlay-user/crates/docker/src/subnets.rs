@@ -1,5 +1,6 @@
 //! The subnets of a network that was given none. They follow from its name, so that hosts which create it at the same time agree.
 
+mod dockers_range;
 mod request;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -9,6 +10,7 @@ use overlay_api::types::AddressPool;
 use overlay_common::hash::fnv1a;
 use overlay_model::cluster::prefixes_overlap;
 
+pub(crate) use self::dockers_range::{expects_dockers_range, ipv4_prefixes, pool_in_dockers_range};
 pub use self::request::request_subnet;
 
 /// 10.192.0.0/11, and for hosts that route all of that 172.16.0.0/16, which Docker's bridges do not use.

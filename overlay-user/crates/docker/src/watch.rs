@@ -96,6 +96,7 @@ impl Job for ListHost {
                 && container.networks.values().any(|name| Some(name) == view.ingress())
                 || driver
                     .read(|content| container.networks.keys().any(|id| content.endpoints.contains_key(id)))
+                || container.uses_host_network() && container.compose_files().is_some()
             {
                 inspect(driver, &mut container, last.as_deref()).await;
             }

@@ -34,7 +34,7 @@ networks:
   default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
   OTHER: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
 ";
-const WITH_SUBNET: &str = "ipam: { driver: overlay-ebpf, config: [{ subnet: 172.22.1.0/24 }] }";
+pub(super) const WITH_SUBNET: &str = "ipam: { driver: overlay-ebpf, config: [{ subnet: 172.22.1.0/24 }] }";
 const HOST_PORT: &str = "
 name: shop
 services:
@@ -42,10 +42,11 @@ services:
     image: nginx
     extra_hosts: ['host.docker.internal:host-gateway']
     environment: { DATABASE: 'redis://host.docker.internal:7432/0', MODEL: 'host.docker.internal:11434' }
-  db: { image: redis, ports: ['7432:6379'] }
+  db: { image: redis, ports: ['7432:6379'], networks: [back] }
   cache: { image: redis, ports: ['7433:6379'] }
 networks:
   default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
+  back: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
 ";
 const VOLUME: &str = "
 name: shop
@@ -196,14 +197,19 @@ fn volume(site: &ComposeLab) -> Result<()> {
     has_no_notes(site)
 }
 
-/// A client reaches a service through the port that the service publishes on its host.
+/// A client reaches a service in another network through the port that the service publishes on its host.
 fn host_port(site: &ComposeLab) -> Result<()> {
     let ping =
         "docker exec shop-web-1 sh -c '(echo PING; sleep 0.3) | timeout 2 nc host.docker.internal 7432'";
     let up = "docker compose -f compose.yaml -f placed.yaml up -d";
     start_servers(site, HOST_PORT)?;
     site.sh(0, &format!("{up}; ! {ping}"))?;
-    site.reports(0, r#"names port 7432 of its host, but \"shop/db\" publishes that port on h2"#)?;
+    site.reports(0, r#"expects port 7432 on its host, but \"shop/db\" publishes that port on h2"#)?;
+    site.prints(
+        0,
+        "! overlay explain shop/web host.docker.internal 7432",
+        "only on the container's own host",
+    )?;
     start_servers(
         site,
         &HOST_PORT.replace("ports: ['7432:6379']", "labels: { overlay.publish: '7432:6379' }"),

@@ -29,6 +29,7 @@ fn two_lines_make_a_project_span_hosts() -> Result<()> {
             ("dual_stack", dual_stack),
             ("host_routes", host_routes),
             ("address_pools", address_pools),
+            ("dockers_range", dockers_range),
             ("missing_dns", missing_dns),
             ("subnet", subnet),
             ("one_interface", one_interface),
@@ -185,6 +186,24 @@ fn address_pools(site: &ComposeLab) -> Result<()> {
     site.restart_engine(0, &[]).and(result)
 }
 
+/// One service trusts only the range of Docker's bridges. Each host may be the first to start the project.
+fn dockers_range(site: &ComposeLab) -> Result<()> {
+    let file =
+        two_line_example().replace("image: redis", "image: redis\n    environment: [TRUSTED=172.16.0.0/12]");
+    for file in [file.replace("default: {", "default: { enable_ipv6: true,"), file.clone()] {
+        let db = up(site, &file)?;
+        ensure!(db.starts_with("172.16."), "{db}");
+        until("the port is open", CONVERGE_TIMEOUT, || site.fetch(0, 8080))?;
+        wait_reported(site.engine(1)?, "notes", &[])?;
+        site.clear()?;
+    }
+    // The host's routes take precedence.
+    site.sh(1, "ip route add unreachable 172.16.0.0/16 table 52")?;
+    let started = site.sh(1, "docker compose up -d db");
+    site.sh(1, "ip route flush table 52").and(started)?;
+    site.reports(1, "name Docker's range 172.16.0.0/12, but not the subnet 10.")
+}
+
 /// A network with a subnet and options leaves 127.0.0.11 to Docker.
 fn missing_dns(site: &ComposeLab) -> Result<()> {
     site.write_compose(&example().replace("    dns: 10.60.0.1\n", ""))?;
@@ -219,19 +238,32 @@ fn one_interface(site: &ComposeLab) -> Result<()> {
     site.prints(0, "docker exec shop-web-1 busybox ip route", "default via 172.22.1.1 dev eth0")
 }
 
-/// The manual's override also leaves out services that have replicas, or that share a network namespace.
+/// The overrides of the README and of the guide leave out each kind of service.
 fn placement(site: &ComposeLab) -> Result<()> {
-    let others = "services:\n  worker: { image: nginx, network_mode: 'service:db' }\n  pool: { image: nginx, deploy: { replicas: 2 } }\n";
-    let file = two_line_example().replace("services:\n", others);
-    let [elsewhere] = blocks(&section(&page("docs/guides/docker.md"), "## Place services"));
-    site.write_compose(&file)?;
-    fs::write(
-        site.engine(0)?.path("/run/work/placed.yaml"),
-        format!("{}\n  pool: *elsewhere\n", elsewhere.trim_end()),
-    )?;
+    let others = "services:
+  worker: { image: nginx, network_mode: 'service:db' }
+  pool: { image: nginx, deploy: { replicas: 2 } }
+  scaled: { image: nginx, scale: 2 }
+  named: { image: nginx, container_name: named }
+  monitor: { image: redis, network_mode: host }
+";
+    let [_, commands] = blocks(&section(&page("README.md"), "### Docker Compose"));
+    let settings = commands.split_once("{ db: ").and_then(|(_, rest)| rest.split_once(" }'"));
+    let (settings, _) = settings.context("the README does not leave out `db`")?;
+    let [guide] = blocks(&section(&page("docs/guides/docker.md"), "## Place services"));
+    let readme =
+        format!("x-elsewhere: &elsewhere {settings}\nservices:\n  db: *elsewhere\n  worker: *elsewhere");
+    site.write_compose(&two_line_example().replace("services:\n", others))?;
     site.sh(1, "docker compose up -d db worker pool")?;
-    site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d")?;
-    gives(site, "echo only $(docker ps --format '{{.Names}}').", "only shop-web-1.")?;
+    for start in [readme, guide] {
+        let rest = ["pool", "scaled", "named", "monitor"].map(|name| format!("\n  {name}: *elsewhere"));
+        fs::write(
+            site.engine(0)?.path("/run/work/placed.yaml"),
+            start.trim_end().to_owned() + &rest.concat(),
+        )?;
+        site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d").context(start)?;
+        gives(site, "echo only $(docker ps --format '{{.Names}}').", "only shop-web-1.")?;
+    }
     site.prints(0, &format!("{DIG} pool | wc -l"), "2")
 }
 

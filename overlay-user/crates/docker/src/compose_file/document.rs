@@ -33,6 +33,22 @@ pub(super) struct Service {
     ports: Resettable<Vec<Port>>,
     volumes: Resettable<Vec<Mount>>,
     extends: Resettable<Extends>,
+    env_file: Resettable<EnvFiles>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum EnvFiles {
+    One(String),
+    List(Vec<EnvFile>),
+    Other(IgnoredAny),
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum EnvFile {
+    Path(String),
+    Long { path: String },
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -104,6 +120,16 @@ impl Service {
 
     pub(super) fn links(&self) -> Option<&[String]> {
         self.links.as_deref()
+    }
+
+    pub(super) fn env_files(&self) -> impl Iterator<Item = &str> {
+        let (one, list) = match self.env_file.as_ref() {
+            Some(EnvFiles::One(path)) => (Some(path), &[][..]),
+            Some(EnvFiles::List(files)) => (None, &files[..]),
+            Some(EnvFiles::Other(_)) | None => (None, &[][..]),
+        };
+        let listed = list.iter().map(|(EnvFile::Path(path) | EnvFile::Long { path })| path);
+        one.into_iter().chain(listed).map(String::as_str)
     }
 
     /// The source of each volume and bind mount, and whether the service can write to it.

@@ -83,6 +83,7 @@ fn each_key_can_be_reset_and_overridden() {
         ("services.db.links", "[web]"),
         ("services.db.ports", "[80, '8080:80', { target: 80, published: 81 }]"),
         ("services.db.volumes", "['data:/a', { source: data, target: /b }]"),
+        ("services.db.env_file", "[a.env, { path: b.env, required: false }]"),
         ("services.db.extends", "web"),
         ("services.db.extends", "{ service: web }"),
     ] {
@@ -151,6 +152,36 @@ volumes: {{ assets: {{ driver: local }}, logs: null, nfs: {{ driver_opts: {{ typ
         assert_eq!(project.fault("web"), None);
         assert_eq!(project.shared_mounts("web").any(|(_, name)| name == "db"), is_shared, "{own} {other}");
     }
+}
+
+#[test]
+fn each_place_for_a_setting_may_expect_dockers_range() {
+    let expects = |setting: &[u8], service: &str, file: &str| {
+        let text = format!("services: {{ web: {service} }}\n");
+        let own =
+            if file == "a.yaml" { [text.as_bytes(), b"x-trusted: ", setting].concat() } else { text.into() };
+        let dir = write(&[(file, setting), ("a.yaml", &own)]);
+        Project::read("a.yaml", dir.path()).expects_dockers_range(&dir.path().to_string_lossy())
+    };
+    for (service, file) in [
+        ("{}", "a.yaml"),
+        ("{}", ".env"),
+        ("{ env_file: sub/app.env }", "sub/app.env"),
+        ("{ env_file: [missing.env, { path: app.env }] }", "app.env"),
+        ("{ volumes: ['./fifo:/fifo', './sub:/sub', './nginx.conf:/etc/nginx.conf:ro'] }", "nginx.conf"),
+    ] {
+        for (setting, is_expected) in [
+            ("trusted 172.16.0.0/12;", true),
+            ("PROXY=172.16.0.1/12 192.168.0.1/16", true),
+            ("PROXY=172.16.0.0/12,10.0.0.0/8", false),
+            ("PROXY=none # or 172.16.0.0/12", false),
+            ("LAN=172.16.0.0/16", false),
+        ] {
+            assert_eq!(expects(setting.as_bytes(), service, file), is_expected, "{setting} in {file}");
+        }
+    }
+    let utf16: Vec<_> = "\u{feff}PROXY=172.16.0.0/12\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(expects(&utf16, "{}", ".env") && !expects(&utf16, "{}", "unused.env"));
 }
 
 #[test]

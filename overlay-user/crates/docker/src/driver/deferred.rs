@@ -84,12 +84,22 @@ impl<A: AgentApi> Driver<A> {
             Some(name) => name.clone(),
             None => cluster_name(&self.docker_name(&request.network_id).await?),
         };
+        let existing = self.find_network(&name).await?;
+        let expected =
+            if existing.is_none() { self.expected_subnet(&name, &request.network_id).await } else { None };
         let (mut subnets, mut gateways) = (Vec::new(), Vec::new());
         // A request without subnets gets only IPv4, and only from our own pools.
-        if !request.ipv6_data.is_empty() || !self.engine.daemon_config().address_pools.is_empty() {
+        if !request.ipv6_data.is_empty()
+            || expected.is_some()
+            || !self.engine.daemon_config().address_pools.is_empty()
+        {
             for pool in pools(request) {
                 if pool.pool.parse().is_ok_and(is_placeholder) {
-                    let subnet = self.pool_of(&name, None, pool.pool.contains(':')).await?;
+                    let is_v6 = pool.pool.contains(':');
+                    let subnet = match expected.filter(|_| !is_v6) {
+                        Some(subnet) => subnet,
+                        None => self.pool_of(&name, None, is_v6).await?,
+                    };
                     subnets.push(subnet.to_string());
                     gateways.push(self.gateway_of(&name, subnet).await?.to_string());
                 } else {
@@ -98,10 +108,7 @@ impl<A: AgentApi> Driver<A> {
                 }
             }
         }
-        if let Some(existing) = self.find_network(&name).await?
-            && options.publish
-            && !existing.publish
-        {
+        if options.publish && existing.is_some_and(|existing| !existing.publish) {
             return Err(DriverError::Refused(format!(
                 "the cluster has a network {} without published ports; choose another name, or join it with --ipam-opt network={name}",
                 quoted(&name)

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     sync::Arc,
 };
 
@@ -68,7 +69,8 @@ pub(crate) struct Container {
     pub(crate) network_owner: Option<String>,
     /// Its labels, including those of its image.
     pub(crate) all_labels: Labels,
-    /// `None` unless it runs in one of our networks or in the routing mesh, and could be inspected.
+    /// `None` unless it could be inspected, and runs in one of our networks, in the routing mesh, or as a Compose service in the
+    /// host's network.
     pub(crate) settings: Option<Arc<Settings>>,
 }
 
@@ -217,6 +219,17 @@ impl Container {
 
     pub(crate) fn depends_on(&self, service: &str) -> bool {
         self.dependencies().any(|it| it.eq_ignore_ascii_case(service))
+    }
+
+    /// Whether it has `network_mode: host`.
+    pub(crate) fn uses_host_network(&self) -> bool {
+        self.configured_networks.contains("host")
+    }
+
+    /// The Compose files that have created it, and the project's directory.
+    pub(crate) fn compose_files(&self) -> Option<(&str, &Path)> {
+        let dir = self.compose_label("project.working_dir").unwrap_or("/");
+        Some((self.compose_label("project.config_files")?, Path::new(dir)))
     }
 
     pub(crate) fn attachment(&self, endpoint: &str) -> Option<&Attachment> {

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    net::IpAddr,
     path::PathBuf,
     time::SystemTime,
 };
@@ -14,6 +13,7 @@ use overlay_api::types::PortPublish;
 use overlay_common::MacAddr;
 
 use super::{Container, Dockerd, EngineError, peers::Peers};
+use crate::subnets::ipv4_prefixes;
 
 const HTTP_PORTS: [&str; 2] = ["80/tcp", "443/tcp"];
 const VIRTUAL_HOST_VARIABLES: [&str; 2] = ["VIRTUAL_HOST", "VIRTUAL_HOST_MULTIPORTS"];
@@ -81,11 +81,6 @@ fn is_network_admin(host: &HostConfig) -> bool {
     host.privileged == Some(true) || host.cap_add.iter().flatten().any(is_it)
 }
 
-fn ipv4_prefixes<'t>(texts: impl Iterator<Item = &'t String>) -> BTreeSet<IpNet> {
-    let words = texts.flat_map(|text| text.split(|c: char| !c.is_ascii_digit() && c != '.' && c != '/'));
-    words.filter_map(|word| word.parse().or_else(|_| word.parse::<IpAddr>().map(IpNet::from)).ok()).collect()
-}
-
 impl Settings {
     /// Whether the container had started at a time. An earlier container may have had the same endpoint ID.
     pub(crate) fn had_started(&self, time: SystemTime) -> bool {
@@ -99,7 +94,7 @@ impl Settings {
         let links: Vec<_> = networks.values().flat_map(|own| own.links.iter().flatten().cloned()).collect();
         let [extra_hosts, env] = [&host.extra_hosts, &config.env].map(|it| it.as_deref().unwrap_or_default());
         let peers = Peers::of(container, &links, extra_hosts, env);
-        let prefixes = ipv4_prefixes(env.iter().chain(found.args.iter().flatten()));
+        let prefixes = ipv4_prefixes(env.iter().chain(found.args.iter().flatten()).map(String::as_str));
         let attachments = networks.into_values().filter_map(|own| {
             let mut aliases = Vec::new();
             for alias in own.aliases.into_iter().flatten().chain(implied.iter().flatten().cloned()) {

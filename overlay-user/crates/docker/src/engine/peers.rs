@@ -1,9 +1,6 @@
 //! What a container's settings and its Compose files say about the other containers that it needs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_model::links::Links;
 
@@ -13,13 +10,15 @@ use crate::compose_file::{Fault, Project};
 /// The value in `extra_hosts` that stands for the host, and the address that Docker substitutes by default.
 const HOST_GATEWAY: &str = "host-gateway";
 const DEFAULT_HOST_GATEWAY: &str = "172.17.0.1";
+/// The host's names for a container with `network_mode: host`.
+const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Peers {
     pub(crate) links: Links,
     /// Why the Compose files may have further links.
     pub(crate) fault: Option<Fault>,
-    /// The ports of its host that its environment names, each with the Compose service that publishes the port.
+    /// The ports that it expects on its host, each with the Compose service that publishes the port.
     pub(crate) host_ports: BTreeMap<u16, String>,
     /// The source of each local mount that it shares with another Compose service, and that service.
     pub(crate) shared_mounts: Vec<(String, String)>,
@@ -34,13 +33,13 @@ impl Peers {
         env: &[String],
     ) -> Self {
         let mut peers = Self { links: links.iter().map(|it| parse_link(it)).collect(), ..Self::default() };
-        let ports = ports_of_host(extra_hosts, env);
+        let mut ports = ports_of_host(extra_hosts, container.uses_host_network(), env);
         // Compose makes each linked service a dependency.
         let may_link = container.dependencies().next().is_some();
-        let labels = container.compose_label("project.config_files").zip(container.compose_label("service"));
-        if let Some((files, service)) = labels {
-            let dir = container.compose_label("project.working_dir").unwrap_or("/");
-            let project = Project::read(files, Path::new(dir));
+        if let Some(((files, dir), service)) =
+            container.compose_files().zip(container.compose_label("service"))
+        {
+            let project = Project::read(files, dir);
             // The dependencies tell which links an override has removed, unless `--no-deps` has dropped some dependencies.
             let has_all_dependencies =
                 project.last_links(service).all(|it| container.depends_on(&parse_link(it).1));
@@ -53,6 +52,9 @@ impl Peers {
                 .map(|(source, other)| (source.clone(), other.clone()))
                 .collect();
             peers.fault = project.fault(service).filter(|_| may_link);
+            // A container in the host's network resolves no service's name, so it reaches a dependency at a published port.
+            let dependencies = container.dependencies().filter(|_| container.uses_host_network());
+            ports.extend(dependencies.filter_map(|service| project.first_port(service)));
             peers.host_ports =
                 ports.into_iter().filter_map(|it| Some((it, project.publisher(it)?.clone()))).collect();
         }
@@ -69,11 +71,11 @@ fn parse_link(link: &str) -> (String, String) {
 }
 
 /// Finds `HOST:PORT` in a value, and pairs of variables such as `DB_HOST` and `DB_PORT`.
-fn ports_of_host(extra_hosts: &[String], env: &[String]) -> BTreeSet<u16> {
+fn ports_of_host(extra_hosts: &[String], is_on_host: bool, env: &[String]) -> BTreeSet<u16> {
     let aliases = extra_hosts.iter().filter_map(|it| it.strip_suffix(HOST_GATEWAY)?.strip_suffix([':', '=']));
     let variables: BTreeMap<_, _> = env.iter().filter_map(|it| it.split_once('=')).collect();
     let mut texts = Vec::new();
-    for host in aliases.chain([DEFAULT_HOST_GATEWAY]) {
+    for host in aliases.chain([DEFAULT_HOST_GATEWAY]).chain(LOOPBACK.into_iter().filter(|_| is_on_host)) {
         for (name, value) in &variables {
             texts.extend(value.split(host).skip(1).filter_map(|rest| rest.strip_prefix(':')));
             if *value == host {
@@ -100,9 +102,11 @@ mod tests {
             "DB_PORT=5432",
             "CACHE_HOST=cache",
             "CACHE_PORT=6379",
-            "OTHERS=nas:445 db:3306 172.17.0.10:82",
-        ];
-        assert_eq!(ports_of_host(&hosts, &env.map(String::from)), [81, 5432, 7432].into());
+            "OTHERS=nas:445 db:3306 172.17.0.10:82 localhost:83",
+        ]
+        .map(String::from);
+        assert_eq!(ports_of_host(&hosts, false, &env), [81, 5432, 7432].into());
+        assert_eq!(ports_of_host(&[], true, &env), [81, 83].into());
     }
 
     #[test]

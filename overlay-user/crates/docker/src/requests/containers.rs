@@ -82,8 +82,7 @@ impl Reviewed<'_> {
         let is_client = |container: &Container| {
             let is_own =
                 spec.project.is_some() && container.compose_label("project") == spec.project.as_deref();
-            container.configured_networks.contains("host")
-                && (is_own || container.has_socket && !reaches_local)
+            container.uses_host_network() && (is_own || container.has_socket && !reaches_local)
         };
         let is_expected = self.view.containers.values().any(|it| is_client(it));
         let has_container = self
@@ -120,4 +119,5 @@ pub(super) fn workload(container: &Container) -> String {
 pub(crate) fn is_unlabelled_router(container: &Container) -> bool {
     container.settings.as_ref().is_some_and(|it| it.forwards || it.is_network_admin)
         && container.allow_ips.is_none()
+        && !container.uses_host_network()
 }

@@ -13,6 +13,7 @@ use super::{Reviewed, containers::workload, table};
 use crate::{
     engine::{Container, Peers},
     snapshot::HostView,
+    unenforced::primary_endpoint,
 };
 
 /// Whether a service of a container's project has no running container on this host.
@@ -22,6 +23,16 @@ fn is_elsewhere(view: &HostView, container: &Container, service: &str) -> bool {
             && other.compose_label("service") == Some(service)
     };
     !view.running.iter().any(|other| is_it(other))
+}
+
+/// The endpoints of a service in a container's project.
+fn endpoints_of<'e>(
+    container: &Container,
+    service: &str,
+    endpoints: &'e [EndpointInfo],
+) -> impl Iterator<Item = &'e EndpointInfo> + use<'e> {
+    let name = container.compose.as_ref().map(|own| format!("{}/{service}", own.project));
+    endpoints.iter().filter(move |it| name.is_some() && it.service == name)
 }
 
 /// Whether a container may have a link that neither Docker nor the driver knows.
@@ -78,9 +89,18 @@ impl Reviewed<'_> {
         service: &str,
         endpoints: &'e [EndpointInfo],
     ) -> Option<(String, &'e String)> {
-        let name = format!("{}/{service}", container.compose.as_ref()?.project);
-        let endpoint = endpoints.iter().find(|it| !it.local && it.service.as_ref() == Some(&name))?;
-        is_elsewhere(self.view, container, service).then(|| (quoted(&name), &endpoint.node))
+        let endpoint = endpoints_of(container, service, endpoints).find(|it| !it.local)?;
+        let name = endpoint.service.as_ref()?;
+        is_elsewhere(self.view, container, service).then(|| (quoted(name), &endpoint.node))
+    }
+
+    /// Whether the agent leads a container from its own host to the ports of a remote service in its project.
+    fn reaches_ports(&self, container: &Container, service: &str, endpoints: &[EndpointInfo]) -> bool {
+        let network = primary_endpoint(container, self.stored).and_then(|id| self.stored.network_of(id));
+        network.is_some_and(|network| {
+            network.create.egress
+                && endpoints_of(container, service, endpoints).any(|it| it.network == network.create.name)
+        })
     }
 
     pub(super) fn remote_host_ports(&self, endpoints: &[EndpointInfo]) -> Vec<Problem> {
@@ -88,9 +108,11 @@ impl Reviewed<'_> {
             peers.host_ports.iter().filter_map(move |(port, service)| {
                 let (client, (server, node)) =
                     (workload(container), self.remote(container, service, endpoints)?);
-                Some(format!(
-                    "{client} names port {port} of its host, but {server} publishes that port on {node}"
-                ))
+                (!self.reaches_ports(container, service, endpoints)).then(|| {
+                    format!(
+                        "{client} expects port {port} on its host, but {server} publishes that port on {node}"
+                    )
+                })
             })
         });
         with_fix(notes, table::REMOTE_HOST_PORT)

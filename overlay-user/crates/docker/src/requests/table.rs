@@ -18,7 +18,7 @@ pub(super) const ANY_PORT: &str = "`overlay endpoint show CONTAINER` lists the h
 pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
 pub(super) const REMOTE_PROXY: &str = "run the proxy and its backends on one host; or give the proxy a backend's DNS name, and remove that backend's proxy settings";
-pub(super) const REMOTE_HOST_PORT: &str = "let the client use the service's name; or replace `ports:` with the label `overlay.publish`, which opens the port on every host";
+pub(super) const REMOTE_HOST_PORT: &str = "run both services on one host; or let the client use the service's name; or replace `ports:` with the label `overlay.publish`, which opens the port on every host";
 pub(super) const DOCKERS_RANGE: &str = "if that range lists trusted proxies or allowed clients, add the network's subnet to the list; or give the network a subnet in 172.16.0.0/16";
 pub(super) const SPLIT_MOUNT: &str = "if the services exchange files there, run them on one host, or use storage that the hosts share, such as NFS";
 pub(super) const HOST_MODE: &str =
@@ -130,13 +130,15 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "expose", Reported(NOTE, &[]), UNLISTED;
     "labels: traefik.*, caddy", Reported(NOTE, &[]), REMOTE_PROXY;
     "environment: VIRTUAL_HOST", Reported(NOTE, &[]), REMOTE_PROXY;
-    "environment, command: 172.16.0.0/12", Reported(NOTE, &[]), DOCKERS_RANGE;
+    "environment, env_file, command: 172.16.0.0/12", Honoured, "a new network without a subnet gets its subnet from that range";
+    "environment, command: a bridge's address or subnet", Reported(NOTE, &[]), DOCKERS_RANGE;
     "container_name", Honoured, "it resolves on all hosts";
     "hostname", Honoured, "it resolves on all hosts";
     "domainname", Honoured, BY_DOCKER;
     "extra_hosts", Honoured, BY_DOCKER;
     "extra_hosts: the gateway", Honoured, "in a new network with `publish` or with only a subnet, it stands for the host; in another network, `status` notes the refused packets";
-    "extra_hosts: the port of a remote service", Reported(NOTE, &[]), REMOTE_HOST_PORT;
+    "extra_hosts: the port of a remote service", Honoured, "a container reaches that port at its own host, if the service is in the network of the container's default route";
+    "extra_hosts: that port from another network, or with only a subnet", Reported(NOTE, &[]), REMOTE_HOST_PORT;
     "links", Honoured, "the alias resolves to the service on all hosts; the driver reads it from the Compose file";
     "links: a variable, or no readable file", Reported(NOTE, &[]), overlay_model::links::LINK_REMEDY;
     "external_links", Honoured, "the alias resolves to the container on any host, as with `--link`";

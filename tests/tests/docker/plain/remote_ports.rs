@@ -1,0 +1,163 @@
+//! A container connects to its own host, at a port that its Compose project publishes on another host. The judge is a bridge, on which
+//! both containers have the same host.
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{
+    ComposeLab,
+    notes::has_no_notes,
+    placement::WITH_SUBNET,
+    published::{ANSWER, CREATE, STOP_DNS},
+    run_cases,
+};
+
+const FILE: &str = "
+name: shop
+services:
+  web:
+    image: nginx
+    extra_hosts: ['host.docker.internal:host-gateway']
+    environment: { API: 'http://host.docker.internal:7080' }
+  api: { image: nginx, hostname: api, ports: ['7080:80', '7053:53/udp', '127.0.0.1:7081:80'] }
+networks:
+  default: DRIVERS
+  back: DRIVERS
+";
+const DRIVERS: &str = "{ driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }";
+const HOST: &str = "host.docker.internal:7080";
+/// Runs a command in the network namespace of the container `$NAME`.
+const ENTER: &str = "nsenter -n -t $(docker inspect -f '{{.State.Pid}}' $NAME)";
+
+#[test]
+fn a_container_reaches_the_ports_of_its_project_at_its_own_host() -> Result<()> {
+    run_cases(
+        "ports",
+        &[
+            ("each_address", each_address),
+            ("second_network", second_network),
+            ("own_server", own_server),
+            ("no_further_access", no_further_access),
+            ("shared_network", shared_network),
+            ("unreachable_clients", unreachable_clients),
+        ],
+    )
+}
+
+/// Starts `web` on the first host, and `api` on the second host.
+fn up(site: &ComposeLab, file: &str) -> Result<()> {
+    site.write_compose(&file.replace("DRIVERS", DRIVERS))?;
+    site.sh(1, "docker compose up -d api")?;
+    site.sh(0, "docker compose up -d --no-deps web").map(drop)
+}
+
+fn fetch(client: &str, address: &str) -> String {
+    format!("docker exec {client} timeout 2 wget -qO- http://{address}")
+}
+
+/// Waits until `web` gets a page with this text from its host's port.
+fn gets(site: &ComposeLab, text: &str) -> Result<()> {
+    site.prints(0, &fetch("shop-web-1", HOST), text)
+}
+
+fn is_refused(site: &ComposeLab, client: &str, address: &str) -> Result<()> {
+    site.prints(0, &format!("! {} 2>&1", fetch(client, address)), "refused")
+}
+
+fn each_address(site: &ComposeLab) -> Result<()> {
+    let check = |server_host| {
+        let route = site.sh(0, "docker exec shop-web-1 busybox ip route")?;
+        let gateway = route.split(' ').nth(2).context("the client has no default route")?;
+        let dnsmasq =
+            format!("dnsmasq -C /dev/null -R -u root --pid-file=/run/api.dnsmasq -A /a.test/{ANSWER}");
+        site.sh(server_host, &format!("NAME=shop-api-1; {ENTER} {dnsmasq}"))?;
+        for address in ["172.17.0.1", gateway, &site.engine(0)?.address.to_string()] {
+            site.prints(0, &fetch("shop-web-1", &format!("{address}:7080")), "api ")?;
+            is_refused(site, "shop-web-1", &format!("{address}:7081"))?;
+        }
+        // On a bridge, `docker-proxy` replies from the gateway's address, whichever address was asked.
+        site.prints(0, &format!("NAME=shop-web-1; {ENTER} dig +short -p 7053 @{gateway} a.test"), ANSWER)?;
+        site.sh(server_host, STOP_DNS).map(drop)
+    };
+    site.write_compose(&FILE.replace("DRIVERS", "{}"))?;
+    site.sh(0, "docker compose up -d").and_then(|_| check(0)).context("on a bridge")?;
+    site.clear()?;
+
+    up(site, FILE)?;
+    check(1)?;
+    has_no_notes(site)?;
+    site.hosts.stop_agent(0)?;
+    site.sh(0, &fetch("shop-web-1", HOST)).context("without the agent")?;
+    site.hosts.start_agent(0)?;
+    site.sh(0, &fetch("shop-web-1", HOST)).context("after a restart of the agent")?;
+    site.sh(1, "docker compose down")?;
+    is_refused(site, "shop-web-1", HOST)
+}
+
+/// Docker publishes the server's ports through `back`, which the client is not in.
+fn second_network(site: &ComposeLab) -> Result<()> {
+    up(site, &FILE.replace("hostname: api,", "hostname: api, networks: [back, default],"))?;
+    gets(site, &format!("api {}", site.address(0, "shop-web-1")?))?;
+    has_no_notes(site)
+}
+
+/// Whatever uses the port on the client's host keeps its clients.
+fn own_server(site: &ComposeLab) -> Result<()> {
+    up(site, FILE)?;
+    for network in [format!("{CREATE} own"), "docker network create own".to_owned()] {
+        gets(site, "api ")?;
+        site.sh(0, &format!("{network}; docker run -d --name own -h own --network own -p 7080:80 nginx"))?;
+        gets(site, "own ")?;
+        site.sh(0, "docker rm -f own; docker network rm own")?;
+    }
+    // A server of the host may only be restarting, so its clients must not reach another server meanwhile.
+    is_refused(site, "shop-web-1", HOST)?;
+    site.reports(0, "a server on this host has used port 7080/tcp")?;
+    site.sh(1, "docker compose stop api")?;
+    has_no_notes(site)?;
+    site.sh(1, "docker compose start api")?;
+    gets(site, "api ")
+}
+
+/// Policies see both containers, and the port stays closed to all other clients of the first host.
+fn no_further_access(site: &ComposeLab) -> Result<()> {
+    up(site, &FILE.replace("hostname: api,", "hostname: api, labels: { overlay.allow-from: web 80 },"))?;
+    gets(site, "api ")?;
+    site.sh(0, &format!("{CREATE} other"))?;
+    for network in ["shop_default", "other", "bridge"] {
+        site.sh(0, &format!("docker run -d --name in-{network} --network {network} nginx"))?;
+        let page = site.sh(0, &fetch(&format!("in-{network}"), "172.17.0.1:7080"));
+        ensure!(page.is_err(), "a container in the network {network} reaches the port");
+    }
+    ensure!(site.fetch(0, 7080).is_err(), "an external client reaches the port on the first host");
+    gets(site, "api ")
+}
+
+/// Staging must not reach production's port, although both projects are in one network.
+fn shared_network(site: &ComposeLab) -> Result<()> {
+    [0, 1].into_iter().try_for_each(|host| site.sh(host, &format!("{CREATE} shared")).map(drop))?;
+    up(site, &FILE.replace("default: DRIVERS", "default: { name: shared, external: true }"))?;
+    site.sh(0, "docker compose -p staging up -d --no-deps web")?;
+    gets(site, "api ")?;
+    is_refused(site, "staging-web-1", HOST)
+}
+
+/// A client whose default route does not use one of our networks gets a note.
+fn unreachable_clients(site: &ComposeLab) -> Result<()> {
+    let on_host = "web: { image: nginx, network_mode: host, SETTING }\n  unused:";
+    for file in [
+        FILE.replace("default: DRIVERS", &format!("default: {{ driver: overlay-ebpf, {WITH_SUBNET} }}")),
+        FILE.replace("web:", &on_host.replace("SETTING", "environment: ['API=localhost:7080']")),
+        FILE.replace("web:", &on_host.replace("SETTING", "depends_on: [api]")),
+    ] {
+        site.write_compose(&file.replace("DRIVERS", DRIVERS))?;
+        site.sh(1, "docker compose up -d api")?;
+        site.sh(0, "docker compose up -d --scale api=0")?;
+        site.reports(
+            0,
+            r#"\"shop/web\" expects port 7080 on its host, but \"shop/api\" publishes that port on h2"#,
+        )
+        .context(file)?;
+        site.clear()?;
+    }
+    Ok(())
+}
