@@ -8,6 +8,8 @@ use super::Protocol;
 
 /// Maximum number of an endpoint's host ports that other nodes learn.
 pub const MAX_ANNOUNCED_PORTS: usize = 1024;
+/// RFC 2131 section 4.1, and RFC 8415 section 7.2.
+const DHCP_SERVER_PORTS: [u16; 2] = [67, 547];
 
 /// A host port that is forwarded to an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,6 +75,11 @@ impl PortRanges {
             .iter()
             .flat_map(|(first, len)| (0..*len).map_while(|by| first.shifted(by)))
             .take(MAX_ANNOUNCED_PORTS)
+    }
+
+    /// Whether one of the ports leads to a DHCP server.
+    pub(crate) fn has_dhcp_server(&self) -> bool {
+        self.ports().any(|port| port.protocol == Protocol::Udp && DHCP_SERVER_PORTS.contains(&port.target))
     }
 
     /// Removes the last range, and returns whether there was one.

@@ -367,7 +367,7 @@ problem_codes! {
         "if the server serves only eth0, create its network again with `driver_opts: { publish: \"true\" }`, which puts the published ports on eth0; or let the server listen on all interfaces";
     DhcpDropped, "dhcp_dropped", Note,
         "in the last 5 minutes, the node has dropped the messages of a DHCP server or relay in a network with Docker containers",
-        "run the DHCP server or relay with `network_mode: host`, or in a bridge or macvlan network; for an endpoint of a cluster file, set allow_dhcp_server";
+        "publish the container's port 67/udp, or run it with `network_mode: host` or in a macvlan network; for an endpoint of a cluster file, set allow_dhcp_server";
     BridgeWithoutIpv6, "bridge_without_ipv6", Note,
         "a dual-stack Docker network uses Docker's gateway bridge, which has no IPv6; a server that trusts private addresses then trusts every IPv6 client",
         "create the network again with `driver_opts: { publish: \"true\" }`, which gives it IPv6 egress and keeps the clients' addresses";

@@ -111,6 +111,10 @@ impl State {
                     direct: self.may_send_direct(network, endpoint),
                     policy: PortPolicy { is_recorded, ..PortPolicy::default() },
                     host_end,
+                    // The host forwards the messages of a relay.
+                    allow_dhcp_server: endpoint.allow_dhcp_server
+                        || endpoint.host_ports.has_dhcp_server()
+                        || is_egress && self.has_dhcp_port(network),
                     ..plain_port(network, endpoint)
                 };
                 tables.ports.insert(ifindex, port);

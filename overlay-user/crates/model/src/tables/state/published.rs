@@ -79,6 +79,13 @@ impl State {
             .any(|network| network.egress)
     }
 
+    /// Whether a local container publishes the port of a DHCP server through a network.
+    pub(super) fn has_dhcp_port(&self, network: &Network) -> bool {
+        let own = self.ports.keys().filter(|id| id.network() == network.name);
+        own.filter_map(|id| self.cluster()?.endpoints.get(id))
+            .any(|endpoint| endpoint.host_ports.has_dhcp_server())
+    }
+
     pub(super) fn changes_published_vips(&self, changes: &ServiceChanges) -> bool {
         let Some(cluster) = self.cluster() else { return false };
         let mut changed = cluster.published.values().filter_map(|to| changes.get_key_value(&to.service));
