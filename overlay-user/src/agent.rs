@@ -26,6 +26,7 @@ mod flows;
 mod gateway_bridge;
 mod gateway_sources;
 mod health;
+mod host_attempts;
 mod host_routes;
 mod hostname;
 mod ipv6_ports;

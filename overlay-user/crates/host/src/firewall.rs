@@ -12,6 +12,7 @@ pub use overlay_model::cluster::Translation;
 use overlay_model::{cluster::NodePort, tables::policy::DenyExemptions};
 use rustix::io::Errno;
 
+mod attempts;
 mod attributes;
 mod batch;
 mod bridged_gateway;
@@ -55,12 +56,8 @@ mod watch;
 #[cfg(feature = "decoders")]
 pub(super) use self::batch::decode_digest;
 pub(crate) use self::dns_redirect::redirect_queries;
-use self::{
-    batch::{ChainId, Contents},
-    chains::{PUBLISHED, chains},
-    nat::dnat,
-};
 pub use self::{
+    attempts::Attempts,
     bridged_gateway::{BridgedGateway, BridgedPaths},
     bridged_ports::BridgedPorts,
     conntrack::{
@@ -85,6 +82,11 @@ pub use self::{
     transit::{NoTransit, sync_transit_rules},
     unmasqueraded::{MASQUERADE_COMMAND, Unmasqueraded},
     watch::RulesetWatch,
+};
+use self::{
+    batch::{ChainId, Contents},
+    chains::{PUBLISHED, chains},
+    nat::dnat,
 };
 #[doc(hidden)]
 pub use crate::deprecated::firewall::*;

@@ -8,7 +8,7 @@ use super::{
 };
 
 /// All parts. Each comes after those whose results it uses, and the first stale one runs next.
-pub(in crate::agent) const PARTS: [&dyn Part; 16] = [
+pub(in crate::agent) const PARTS: [&dyn Part; 17] = [
     &devices::Devices,
     &underlay::Underlay,
     &dns::DnsDevice,
@@ -24,6 +24,7 @@ pub(in crate::agent) const PARTS: [&dyn Part; 16] = [
     &announcements::Announcements,
     &dns::DnsServer,
     &routes::Replies,
+    &routes::Attempts,
     &checks::Checks,
 ];
 /// This many leading parts install the datapath. `overlay upgrade` runs no other.

@@ -83,6 +83,25 @@ impl Part for Replies {
     }
 }
 
+/// Counts the host's connections to the containers to which it has no route.
+pub(super) struct Attempts;
+
+#[async_trait]
+impl Part for Attempts {
+    fn name(&self) -> &'static str {
+        "the counters of the host's connections"
+    }
+
+    fn observe(&self, update: Update, agent: &mut Agent) -> Due {
+        Due::Soon.when(update.changes_state() && agent.engine.capabilities().pod_network.is_none())
+    }
+
+    async fn sync(&self, agent: &mut Agent) {
+        let sources = agent.gateway_sources();
+        agent.host_attempts.sync(&agent.state, &sources);
+    }
+}
+
 /// Keeps the packets for other networks from leaving by egress.
 pub(super) struct Unreachable;
 

@@ -1,8 +1,9 @@
 //! A set-up that works gets no note, and its broken control gets a note or an explanation.
 
-use std::{thread::sleep, time::Duration};
+use std::{net::UdpSocket, thread::sleep, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use overlay_lab::{Receive as _, docker::CONVERGE_TIMEOUT, inside, until};
 
 use super::{ComposeLab, example, published::CREATE, run_cases};
 use crate::cli::wait_reported;
@@ -25,6 +26,8 @@ fn only_a_difference_that_matters_is_noted() -> Result<()> {
             ("vpn", vpn),
             ("router", router),
             ("dhcp_server", dhcp_server),
+            ("published_dhcp_server", published_dhcp_server),
+            ("host_client", host_client),
             ("vpn_server", vpn_server),
             ("twins", twins),
         ],
@@ -177,6 +180,50 @@ fn dhcp_server(site: &ComposeLab) -> Result<()> {
     send("server", "client", 68)?;
     site.reports(0, "dhcp_dropped")?;
     site.prints(0, "! overlay explain server client:68/udp", "network_mode: host")
+}
+
+/// A relay on the LAN reaches a DHCP server at its published port. Both use the port 67.
+fn published_dhcp_server(site: &ComposeLab) -> Result<()> {
+    for (create, network) in [("docker network create", "control"), (CREATE, "leases")] {
+        site.sh(
+            0,
+            &format!("{create} {network}; docker run -d --name dhcp --network {network} -p 67:67/udp nginx"),
+        )?;
+        let key = site.sh(0, "docker inspect -f '{{.NetworkSettings.SandboxKey}}' dhcp")?;
+        let bind = || {
+            let socket = UdpSocket::bind("0.0.0.0:67")?;
+            socket.set_read_timeout(Some(REVIEW_TIME)).map(|()| socket)
+        };
+        let (host, relay) = (site.engine(0)?, site.hosts.lab.underlay.netns.enter(bind)??);
+        let server = inside(&host.path(key), bind)??;
+        until(&format!("the server in {network} replies"), CONVERGE_TIMEOUT, || {
+            relay.send_to(b"discover", (host.address, 67))?;
+            server.send_to(b"offer", server.receive_from(&mut [0; 16])?.1)?;
+            Ok(relay.receive_from(&mut [0; 16])?)
+        })?;
+        drop(server);
+        site.sh(0, "docker rm -f dhcp")?;
+    }
+    Ok(())
+}
+
+/// In a network with a subnet, the host reaches a remote container only after the note's remedy.
+fn host_client(site: &ComposeLab) -> Result<()> {
+    for options in ["", "-o publish", "--internal"] {
+        for host in [0, 1] {
+            site.sh(host, &format!("{CREATE} --subnet 10.61.0.0/24 {options} fixed"))?;
+            site.sh(host, &format!("docker run -d --network fixed --ip 10.61.0.1{host} nginx"))?;
+        }
+        site.sh(0, "timeout 1 busybox wget -qO- http://10.61.0.10 || :")?;
+        has_no_notes(site).context(options)?;
+        let fetch = "timeout 1 busybox wget -qO- http://10.61.0.11";
+        let remedy = "overlay network update net-10-61-0-0-24 --host";
+        site.prints(0, &format!("! {fetch} && overlay status"), remedy).context(options)?;
+        site.sh(0, remedy)?;
+        site.prints(0, fetch, " 10.61.0.").and_then(|()| has_no_notes(site)).context(options)?;
+        site.clear()?;
+    }
+    Ok(())
 }
 
 /// Gives the container `server` a client behind `wg0`, and masquerades the client on `$DEVICE`, as wg-easy does on `eth0`.

@@ -1,0 +1,55 @@
+//! The table `inet overlay-attempts`. It counts the host's connections to addresses that the host cannot reach.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::IpAddr,
+};
+
+use netlink_packet_netfilter::{NetfilterProtoFamily, nftables::InetHookNumber};
+use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
+
+use super::{
+    batch::{ChainId, Contents},
+    chains::{Base, Chain},
+    forward_stats::packets,
+    rule::Rule,
+};
+use crate::netlink::generic;
+
+const TABLE: &str = "overlay-attempts";
+/// After `dstnat`. A NAT chain sees only the first packet of a connection that no earlier NAT chain has translated.
+const BASE: Base = Base { kind: "nat", hook: InetHookNumber::LocalOut, priority: 200 };
+
+/// A counter for each network. The kernel deletes the table when this value is dropped.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Attempts(Socket);
+
+impl Attempts {
+    /// Opens the socket that owns the table.
+    pub fn open() -> io::Result<Self> {
+        generic::connect(NETLINK_NETFILTER).map(Self)
+    }
+
+    /// Replaces the table with one for the addresses in each network. A container on one of the `bridges` may have such an
+    /// address too.
+    pub fn install(
+        &self,
+        networks: &BTreeMap<String, BTreeSet<IpAddr>>,
+        bridges: &BTreeSet<String>,
+    ) -> io::Result<()> {
+        let chains = networks.iter().map(|(network, addresses)| {
+            let bridged = bridges.iter().map(|bridge| Rule::new("to a bridge").oifname(bridge).accept());
+            let counted = addresses.iter().map(|ip| Rule::new("unreachable").daddr(*ip).counted().accept());
+            Chain { name: network.clone().into(), base: Some(BASE), rules: bridged.chain(counted).collect() }
+        });
+        Contents::new(TABLE, chains.collect()).install_owned(&self.0)
+    }
+
+    /// The number of connections to a network since the table was installed.
+    pub fn count(&self, network: &str) -> io::Result<u64> {
+        let chain = ChainId { family: NetfilterProtoFamily::Inet, table: TABLE, name: network };
+        Ok(chain.rules()?.iter().filter_map(packets).sum())
+    }
+}
