@@ -1,12 +1,12 @@
 //! Reads the Compose files that a container's labels name.
 //!
 //! Compose passes a link to Docker only if the linked service has a container on this host. Docker also knows nothing about the
-//! ports and the volumes of the services on other hosts. Only the files have these facts.
+//! ports, the addresses and the volumes of the services on other hosts. Only the files have these facts.
 
+mod addresses;
 mod deadline;
 mod document;
 mod resettable;
-mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +20,7 @@ use std::{
 
 use overlay_util::words::quoted;
 
+pub(crate) use self::addresses::Addresses;
 use self::document::{Document, Service};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -120,11 +121,6 @@ impl Project {
             let others = self.services.iter().filter(move |(name, other)| *name != service && shares(other));
             others.map(move |(name, _)| (source, name))
         })
-    }
-
-    /// The first port of its host that a service publishes.
-    pub(crate) fn first_port(&self, service: &str) -> Option<u16> {
-        self.services.get(service)?.host_ports.first().copied()
     }
 
     /// The service that publishes a port of its host.

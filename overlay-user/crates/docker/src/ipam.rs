@@ -18,6 +18,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 pub(super) use self::wire::{Address, Pool, PoolId, PoolRequest, RequestPool};
 use super::{
     agent::{AgentApi, AgentError},
+    compose_file::Addresses,
     driver::{Driver, DriverError, Scope, driver_error, is_placeholder, placeholder},
     identity::shortened,
     store::Network,
@@ -35,6 +36,8 @@ const ALLOCATOR: &str = "com.docker.network.ipam.serial";
 const CONTAINER: &str = "com.docker.network.endpoint.name";
 /// Maximum number of leases to try when looking for a free address.
 const MAX_ATTEMPTS: usize = 1024;
+/// Maximum number of fixed addresses that one request skips. Each new block of addresses takes time to claim.
+const MAX_AVOIDED: usize = 64;
 /// Minimum number of random bits in an IPv6 address: a million addresses then collide once in four thousand times.
 const MIN_RANDOM_BITS: u8 = 52;
 
@@ -254,16 +257,26 @@ impl<A: AgentApi> Driver<A> {
             "" => self.network_with(id.pool).await?,
             known => known.to_owned(),
         };
+        let fixed =
+            if pool.addr().is_ipv4() { self.fixed_addresses(&name).await } else { Addresses::default() };
+        let mut avoided = Vec::new();
         loop {
             // A skipped address is not leased again for a while.
-            let ip = self.agent().lease(&name, pool, container.take()).await.map_err(driver_error)?;
+            let ip = match self.agent().lease(&name, pool, container.take()).await {
+                Ok(ip) => ip,
+                // The files may name an address that no container has.
+                Err(error) => return avoided.first().copied().ok_or_else(|| driver_error(error)),
+            };
             let is_auxiliary =
                 |network: &Network| network.create.name == name && network.auxiliary.contains(&ip);
-            if !self.read(|content| content.networks.values().any(is_auxiliary))
-                && !self.is_mac_kept(&name, ip)
+            if self.read(|content| content.networks.values().any(is_auxiliary)) || self.is_mac_kept(&name, ip)
             {
+                continue;
+            }
+            if !fixed.contains(ip) || avoided.len() == MAX_AVOIDED {
                 return Ok(ip);
             }
+            avoided.push(ip);
         }
     }
 

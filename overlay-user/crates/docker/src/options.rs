@@ -91,6 +91,11 @@ impl Options {
                 "network" => read.network = Some(value.to_owned()),
                 // Direct server return preserves the client's address, which our load balancer always does.
                 "dsr" => {}
+                "parent" => {
+                    return Err(ApiError::invalid(
+                        "unknown option \"parent\": a macvlan or ipvlan network cannot use this driver; keep that network's own driver",
+                    ));
+                }
                 foreign if foreign.contains('.') && !foreign.starts_with("overlay.") => {}
                 unknown => {
                     let near = nearest(unknown, KNOWN).map(|near| format!("did you mean {}? ", quoted(near)));
@@ -266,6 +271,7 @@ mod tests {
         let foreign = [("io.example.tier", "gold"), ("dsr", ""), (DOCKER_MTU, "0")];
         assert_eq!(Options::read(foreign).expect("ignored"), Options::default());
         assert!(refused(&[("overlay.encrypted", "")]).contains("unknown option"));
+        assert!(refused(&[("parent", "eth0")]).contains("keep that network's own driver"));
         let read =
             Options::read([("mtu", "1350"), (DOCKER_MTU, "1400"), (DOCKER_VNIS, "7,8")]).expect("known");
         assert_eq!((read.mtu, read.vni.map(Vni::get)), (Some(1350), Some(7)));

@@ -73,6 +73,7 @@ fn a_service_on_another_host_keeps_what_the_file_says() -> Result<()> {
             ("reset_links", reset_links),
             ("unread_file", unread_file),
             ("host_port", host_port),
+            ("fixed_addresses", fixed_addresses),
             ("volume", volume),
             ("volumes_from", volumes_from),
         ],
@@ -181,6 +182,29 @@ fn unread_file(site: &ComposeLab) -> Result<()> {
     )?;
     site.prints(0, "docker exec shop-web-1 getent hosts mysql", "mysql")?;
     has_no_notes(site)
+}
+
+/// The host that starts first gives no container an address that the file has for a service on the other host.
+fn fixed_addresses(site: &ComposeLab) -> Result<()> {
+    let file = |db: &str, cache: &str| {
+        let fixed =
+            |address| format!("{{ image: redis, networks: {{ default: {{ ipv4_address: '{address}' }} }} }}");
+        let services =
+            format!("web: {{ image: nginx, scale: 2 }}, db: {}, cache: {}", fixed(db), fixed(cache));
+        format!(
+            "name: shop\nservices: {{ {services} }}\nnetworks: {{ default: {{ driver: overlay-ebpf, {WITH_SUBNET} }} }}"
+        )
+    };
+    let start_web = "docker compose up -d web";
+    site.write_compose(&file("172.22.1.2", "172.22.1.3")).and_then(|()| site.sh(0, start_web))?;
+    let taken = [site.address(0, "shop-web-1")?, site.address(0, "shop-web-2")?];
+    site.clear()?;
+    let with_variable = taken[1].replace("172.22.1", "${PREFIX:-172.22.1}");
+    site.write_compose(&file(&taken[0], &with_variable)).and_then(|()| site.sh(0, start_web))?;
+    site.sh(1, "docker compose up -d db cache")?;
+    let found = [site.address(1, "shop-db-1")?, site.address(1, "shop-cache-1")?];
+    ensure!(found == taken, "the servers have {found:?}");
+    site.prints(0, "docker exec shop-web-1 getent hosts db", &taken[0])
 }
 
 /// One service reads the files that another service writes.

@@ -143,11 +143,10 @@ fn shared_network(site: &ComposeLab) -> Result<()> {
 
 /// A client whose default route does not use one of our networks gets a note.
 fn unreachable_clients(site: &ComposeLab) -> Result<()> {
-    let on_host = "web: { image: nginx, network_mode: host, SETTING }\n  unused:";
+    let on_host = "web: { image: nginx, network_mode: host, environment: ['API=localhost:7080'] }\n  unused:";
     for file in [
         FILE.replace("default: DRIVERS", &format!("default: {{ driver: overlay-ebpf, {WITH_SUBNET} }}")),
-        FILE.replace("web:", &on_host.replace("SETTING", "environment: ['API=localhost:7080']")),
-        FILE.replace("web:", &on_host.replace("SETTING", "depends_on: [api]")),
+        FILE.replace("web:", on_host),
     ] {
         site.write_compose(&file.replace("DRIVERS", DRIVERS))?;
         site.sh(1, "docker compose up -d api")?;

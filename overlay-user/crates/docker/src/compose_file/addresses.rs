@@ -1,23 +1,61 @@
-//! Finds the files in which a project configures its applications, and whether those files expect Docker's address range.
+//! Finds the IPv4 addresses that a project's files name. The search reads text, so it needs no variable's value and no application's format.
 
-use std::path::Path;
+use std::{collections::BTreeSet, net::IpAddr, path::Path};
+
+use ipnet::IpNet;
 
 use super::{Project, TIMEOUT, deadline, read_file};
 use crate::subnets::{expects_dockers_range, ipv4_prefixes};
 
-impl Project {
-    /// Whether a file of the project would reject the subnet that a network gets by default.
-    pub(crate) fn expects_dockers_range(self, key: &str) -> bool {
-        let search = move || self.settings.iter().any(|path| expects_it(path));
-        deadline::within(TIMEOUT, key, search).unwrap_or_default()
-    }
+/// What the files of some projects say about addresses.
+#[derive(Debug, Default)]
+pub(crate) struct Addresses {
+    /// Whether a file would reject the subnet that a network gets by default.
+    pub(crate) expects_dockers_range: bool,
+    named: BTreeSet<IpAddr>,
+    /// The ends of the addresses that start with a variable, such as `.254` in `${PREFIX}.254`.
+    suffixes: BTreeSet<String>,
 }
 
-fn expects_it(path: &Path) -> bool {
-    let mut bytes = read_file(path).unwrap_or_default();
-    // Only ASCII matters here, which UTF-16 pads with zero bytes.
-    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
-    let text = String::from_utf8_lossy(&bytes);
-    let without_comments = text.lines().filter_map(|line| line.split('#').next());
-    expects_dockers_range(&ipv4_prefixes(without_comments))
+impl Addresses {
+    /// Reads the projects with these files and directories.
+    pub(crate) fn of<'p>(projects: impl Iterator<Item = (&'p str, &'p Path)>) -> Self {
+        let mut all = Self::default();
+        for (files, dir) in projects.collect::<BTreeSet<_>>() {
+            let paths = Project::read(files, dir).settings;
+            let read = move || paths.iter().map(|path| Self::in_file(path)).fold(Self::default(), Self::with);
+            all = all.with(deadline::within(TIMEOUT, files, read).unwrap_or_default());
+        }
+        all
+    }
+
+    fn in_file(path: &Path) -> Self {
+        let mut bytes = read_file(path).unwrap_or_default();
+        // Only ASCII matters here, which UTF-16 pads with zero bytes.
+        bytes.retain(|byte| byte.is_ascii() && *byte != 0);
+        let text = String::from_utf8_lossy(&bytes);
+        let lines = || text.lines().filter_map(|line| line.split('#').next());
+        let prefixes = ipv4_prefixes(lines());
+        let after_variables = lines().flat_map(|line| line.split('}').skip(1));
+        let suffixes =
+            after_variables.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit() && c != '.').next());
+        Self {
+            expects_dockers_range: expects_dockers_range(&prefixes),
+            named: prefixes.iter().map(IpNet::addr).collect(),
+            suffixes: suffixes.filter(|it| it.starts_with('.')).map(str::to_owned).collect(),
+        }
+    }
+
+    fn with(mut self, other: Self) -> Self {
+        self.expects_dockers_range |= other.expects_dockers_range;
+        self.named.extend(other.named);
+        self.suffixes.extend(other.suffixes);
+        self
+    }
+
+    /// Whether a container may have this fixed address.
+    pub(crate) fn contains(&self, ip: IpAddr) -> bool {
+        let text = ip.to_string();
+        self.named.contains(&ip) || text.match_indices('.').any(|(at, _)| self.suffixes.contains(&text[at..]))
+    }
 }

@@ -161,7 +161,7 @@ fn each_place_for_a_setting_may_expect_dockers_range() {
         let own =
             if file == "a.yaml" { [text.as_bytes(), b"x-trusted: ", setting].concat() } else { text.into() };
         let dir = write(&[(file, setting), ("a.yaml", &own)]);
-        Project::read("a.yaml", dir.path()).expects_dockers_range(&dir.path().to_string_lossy())
+        Addresses::of([("a.yaml", dir.path())].into_iter()).expects_dockers_range
     };
     for (service, file) in [
         ("{}", "a.yaml"),
@@ -182,6 +182,24 @@ fn each_place_for_a_setting_may_expect_dockers_range() {
     }
     let utf16: Vec<_> = "\u{feff}PROXY=172.16.0.0/12\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert!(expects(&utf16, "{}", ".env") && !expects(&utf16, "{}", "unused.env"));
+}
+
+#[test]
+fn each_way_to_write_a_fixed_address_is_found() {
+    for (address, env) in [
+        ("172.22.1.254", ""),
+        ("'${DB_IP:-172.22.1.254}'", ""),
+        ("'${PREFIX:-172.22.1}.254'", ""),
+        ("'${PREFIX}.1.254'", ""),
+        ("$DB_IP", "DB_IP=172.22.1.254\r\n"),
+    ] {
+        let text =
+            format!("services: {{ db: {{ networks: {{ default: {{ ipv4_address: {address} }} }} }} }}");
+        let dir = write(&[("a.yaml", text.as_bytes()), (".env", env.as_bytes())]);
+        let found = Addresses::of([("a.yaml", dir.path())].into_iter());
+        let fixed: Vec<_> = (0..=255).filter(|last| found.contains([172, 22, 1, *last].into())).collect();
+        assert_eq!(fixed, [254], "{address}");
+    }
 }
 
 #[test]

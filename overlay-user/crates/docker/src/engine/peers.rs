@@ -18,7 +18,7 @@ pub(crate) struct Peers {
     pub(crate) links: Links,
     /// Why the Compose files may have further links.
     pub(crate) fault: Option<Fault>,
-    /// The ports that it expects on its host, each with the Compose service that publishes the port.
+    /// The ports of its host that its environment names, each with the Compose service that publishes the port.
     pub(crate) host_ports: BTreeMap<u16, String>,
     /// The source of each local mount that it shares with another Compose service, and that service.
     pub(crate) shared_mounts: Vec<(String, String)>,
@@ -33,7 +33,7 @@ impl Peers {
         env: &[String],
     ) -> Self {
         let mut peers = Self { links: links.iter().map(|it| parse_link(it)).collect(), ..Self::default() };
-        let mut ports = ports_of_host(extra_hosts, container.uses_host_network(), env);
+        let ports = ports_of_host(extra_hosts, container.uses_host_network(), env);
         // Compose makes each linked service a dependency.
         let may_link = container.dependencies().next().is_some();
         if let Some(((files, dir), service)) =
@@ -52,9 +52,6 @@ impl Peers {
                 .map(|(source, other)| (source.clone(), other.clone()))
                 .collect();
             peers.fault = project.fault(service).filter(|_| may_link);
-            // A container in the host's network resolves no service's name, so it reaches a dependency at a published port.
-            let dependencies = container.dependencies().filter(|_| container.uses_host_network());
-            ports.extend(dependencies.filter_map(|service| project.first_port(service)));
             peers.host_ports =
                 ports.into_iter().filter_map(|it| Some((it, project.publisher(it)?.clone()))).collect();
         }

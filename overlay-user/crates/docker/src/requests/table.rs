@@ -84,7 +84,7 @@ pub(super) const NETWORK: &[Row] = rows! {
     "com.docker.network.bridge.default_bridge", Reported(NOTE, &["false"]), "remove it";
     "com.docker.network.host_ipv4", Reported(NOTE, &[]), SOURCE;
     "com.docker.network.host_ipv6", Reported(NOTE, &[]), SOURCE;
-    "parent", Refused, "like any unknown option without a dot";
+    "parent", Refused, "a macvlan or ipvlan network keeps its own driver; any unknown option without a dot is refused too";
 };
 
 /// The options of a container in a network.
