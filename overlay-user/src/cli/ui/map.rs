@@ -1,6 +1,6 @@
 //! Draws the map as SVG. Each box, edge and arrow is a link that selects it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     graph::{self, Edge, Edges},
@@ -20,7 +20,7 @@ const CORNER_RADIUS: i32 = 7;
 /// An edge ends within its arrowhead, whose tip it would blunt.
 const TIP: i32 = 5;
 
-pub(super) fn render(edges: &Edges, selection: &Selection) -> Markup {
+pub(super) fn render(edges: &Edges, selection: &Selection) -> Html {
     let count = graph::vertices(edges).len();
     if count == 0 {
         return html! { p.empty { "No flows." } };
@@ -78,7 +78,7 @@ impl Emphasis {
     }
 }
 
-fn service(service: &Service<'_>, selection: &Selection, is_dimmed: bool) -> Markup {
+fn service(service: &Service<'_>, selection: &Selection, is_dimmed: bool) -> Html {
     let Service { vertex, rect: at, .. } = service;
     let baseline = at.middle() + 4 - (service.lines.len() as i32 - 1) * LINE_HEIGHT / 2;
     html! {
@@ -90,7 +90,7 @@ fn service(service: &Service<'_>, selection: &Selection, is_dimmed: bool) -> Mar
     }
 }
 
-fn edge(link: &Link<'_>, shape: &Shape, emphasis: &str) -> Markup {
+fn edge(link: &Link<'_>, shape: &Shape, emphasis: &str) -> Html {
     let Edge { outcome, client, server } = link.edge;
     let path = match shape {
         Shape::Curve([(x0, y0), (x1, _), (x2, _), (x3, y3)]) => {
@@ -113,7 +113,7 @@ fn edge(link: &Link<'_>, shape: &Shape, emphasis: &str) -> Markup {
 }
 
 /// An arrow that several edges share selects their server.
-fn arrow(layout: &Layout<'_>, arrow: &Arrow, emphasis: &str) -> Markup {
+fn arrow(layout: &Layout<'_>, arrow: &Arrow, emphasis: &str) -> Html {
     let server = &layout.services[arrow.server];
     let selection = match arrow.links[..] {
         [only] => Selection::of_edge(layout.links[only].edge),
@@ -127,11 +127,11 @@ fn arrow(layout: &Layout<'_>, arrow: &Arrow, emphasis: &str) -> Markup {
     }
 }
 
-fn rect(at: Rect, radius: i32) -> Markup {
+fn rect(at: Rect, radius: i32) -> Html {
     html! { rect x=(at.x) y=(at.y) width=(at.width) height=(at.height) rx=(radius) {} }
 }
 
-fn lines(lines: &[String], x: i32, baseline: i32) -> Markup {
+fn lines(lines: &[String], x: i32, baseline: i32) -> Html {
     html! { text { @for (index, line) in (0..).zip(lines) { tspan x=(x) y=(baseline + index * LINE_HEIGHT) { (line) } } } }
 }
 

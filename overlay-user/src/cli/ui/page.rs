@@ -1,6 +1,6 @@
 //! Renders a snapshot as HTML. `maud` escapes every name.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use overlay_api::types::{Flow, FlowVerdict, NodeInfo, NodeState};
 use serde::Deserialize;
 
@@ -36,7 +36,7 @@ impl Filter {
     }
 }
 
-pub(super) fn render(snapshot: &Snapshot, filter: &Filter, selection: &Selection) -> Markup {
+pub(super) fn render(snapshot: &Snapshot, filter: &Filter, selection: &Selection) -> Html {
     let mut flows = graph::latest(snapshot.flows.values());
     flows.retain(|flow| filter.matches(flow));
     html! {
@@ -76,7 +76,7 @@ pub(super) fn render(snapshot: &Snapshot, filter: &Filter, selection: &Selection
 }
 
 /// The flows of the selection with its policies, or all flows.
-fn selected_flows(snapshot: &Snapshot, mut flows: Vec<&Flow>, selection: &Selection) -> Markup {
+fn selected_flows(snapshot: &Snapshot, mut flows: Vec<&Flow>, selection: &Selection) -> Html {
     flows.retain(|flow| selection.is_empty() || selection.contains(Vertex::ends(flow).each_ref()));
     html! {
         @if !selection.is_empty() {
@@ -94,7 +94,7 @@ fn selected_flows(snapshot: &Snapshot, mut flows: Vec<&Flow>, selection: &Select
     }
 }
 
-fn flow_table(flows: &[&Flow]) -> Markup {
+fn flow_table(flows: &[&Flow]) -> Html {
     html! {
         table.flows {
             tr { @for title in ["UTC", "Node", "From", "To", "Port", "Count", "Verdict", "Details"] { th { (title) } } }
@@ -125,7 +125,7 @@ const fn fault(state: NodeState) -> Option<(&'static str, &'static str)> {
 }
 
 /// A row for each node, with its paths to the others. In a large cluster, those with a fault are shown first.
-fn matrix(snapshot: &Snapshot) -> Markup {
+fn matrix(snapshot: &Snapshot) -> Html {
     let mut nodes: Vec<&NodeInfo> =
         snapshot.nodes.iter().filter(|node| node.state != NodeState::Gone).collect();
     let total = nodes.len();
@@ -151,7 +151,7 @@ fn matrix(snapshot: &Snapshot) -> Markup {
     }
 }
 
-fn path(peer: Option<&NodeInfo>) -> Markup {
+fn path(peer: Option<&NodeInfo>) -> Html {
     let Some(peer) = peer else {
         return html! { td {} };
     };
@@ -166,7 +166,7 @@ fn path(peer: Option<&NodeInfo>) -> Markup {
     html! { td.(if peer.is_well() { "good" } else { "warning" }) { (figures.into_iter().flatten().collect::<Vec<_>>().join(" · ")) } }
 }
 
-fn problems(snapshot: &Snapshot) -> Markup {
+fn problems(snapshot: &Snapshot) -> Html {
     let mut rows = Vec::new();
     for node in snapshot.nodes.iter().filter(|node| node.state != NodeState::Gone) {
         let name = &node.name;

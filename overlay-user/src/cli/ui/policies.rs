@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use overlay_api::types::{Flow, FlowPeer, FlowVerdict, PolicyInfo};
 use overlay_model::cluster::policy::{Direction, Selector, stack_label};
 
@@ -28,7 +28,7 @@ impl From<bool> for Applies {
     }
 }
 
-pub(super) fn render(snapshot: &Snapshot, flows: &[&Flow], selection: &Selection) -> Markup {
+pub(super) fn render(snapshot: &Snapshot, flows: &[&Flow], selection: &Selection) -> Html {
     let (policies, note) = match &snapshot.policies {
         None => (&[][..], Some("Loading…".to_owned())),
         Some(Err(error)) => (&[][..], Some(format!("Cannot list the policies: {error}"))),
@@ -36,7 +36,7 @@ pub(super) fn render(snapshot: &Snapshot, flows: &[&Flow], selection: &Selection
     };
     let (subjects, denials) = (subjects(flows, selection), denials(flows));
     let find = |name: &str| policies.iter().find(|policy| policy.name == name);
-    let mut rows: Vec<Markup> =
+    let mut rows: Vec<Html> =
         denials.iter().map(|(name, rules)| row(name, find(name), &denied(rules))).collect();
     for policy in policies.iter().filter(|policy| !denials.contains_key(policy.name.as_str())) {
         let effect = match applies(policy, &subjects) {
@@ -58,13 +58,13 @@ pub(super) fn render(snapshot: &Snapshot, flows: &[&Flow], selection: &Selection
 }
 
 /// A policy that has denied a flow may have been deleted since.
-fn row(name: &str, policy: Option<&PolicyInfo>, effect: &Markup) -> Markup {
+fn row(name: &str, policy: Option<&PolicyInfo>, effect: &Html) -> Html {
     let [subjects, mode, rules] =
         policy.map_or_default(|policy| [policy.text.subjects.clone(), mode(policy), rules(policy, "; ")]);
     html! { tr { td { (name) } td { (subjects) } td { (mode) } td.rules { (rules) } td { (effect) } } }
 }
 
-fn denied(rules: &BTreeSet<(FlowVerdict, Option<&str>)>) -> Markup {
+fn denied(rules: &BTreeSet<(FlowVerdict, Option<&str>)>) -> Html {
     html! {
         @for (verdict, rule) in rules {
             p.(verdict.name()) {
