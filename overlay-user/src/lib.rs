@@ -23,6 +23,10 @@ mod manual;
 pub mod plugin;
 pub mod uninstall;
 
+// Cargo would otherwise warn that the dependency is unused.
+#[cfg(feature = "as-tests")]
+use tempfile as _;
+
 #[doc(hidden)]
 pub use crate::deprecated::root::*;
 pub use crate::exports::{
