@@ -20,11 +20,20 @@ pub(crate) struct Addresses {
 impl Addresses {
     /// Reads the projects with these files and directories.
     pub(crate) fn of<'p>(projects: impl Iterator<Item = (&'p str, &'p Path)>) -> Self {
+        Self::search(projects, Self::in_file)
+    }
+
+    pub(super) fn search<'p>(
+        projects: impl Iterator<Item = (&'p str, &'p Path)>,
+        in_file: fn(&Path) -> Self,
+    ) -> Self {
         let mut all = Self::default();
         for (files, dir) in projects.collect::<BTreeSet<_>>() {
             let paths = Project::read(files, dir).settings;
-            let read = move || paths.iter().map(|path| Self::in_file(path)).fold(Self::default(), Self::with);
-            all = all.with(deadline::within(TIMEOUT, files, read).unwrap_or_default());
+            let read = move || paths.iter().map(|path| in_file(path)).fold(Self::default(), Self::with);
+            // A mounted file that hangs must not block later reads of the Compose files.
+            let key = format!("the settings of {files}");
+            all = all.with(deadline::within(TIMEOUT, &key, read).unwrap_or_default());
         }
         all
     }

@@ -203,6 +203,18 @@ fn each_way_to_write_a_fixed_address_is_found() {
 }
 
 #[test]
+fn a_mounted_file_that_hangs_hides_no_link() {
+    let dir = write(&[("mounts.yaml", PLAIN.as_bytes())]);
+    let hang = |_: &Path| {
+        loop {
+            std::thread::park();
+        }
+    };
+    Addresses::search([("mounts.yaml", dir.path())].into_iter(), hang);
+    assert_eq!(links(&Project::read("mounts.yaml", dir.path())).as_deref(), Ok("db:mysql"));
+}
+
+#[test]
 fn what_cannot_be_read_is_a_fault_and_the_rest_counts() {
     for file in ["missing.yaml", "-", "fifo", "sub", "/dev/zero"] {
         let project = read(&format!("{file},a.yaml"), &[("a.yaml", PLAIN.as_bytes())]);
