@@ -37,7 +37,7 @@ const CONTAINER: &str = "com.docker.network.endpoint.name";
 /// Maximum number of leases to try when looking for a free address.
 const MAX_ATTEMPTS: usize = 1024;
 /// Maximum number of fixed addresses that one request skips. Each new block of addresses takes time to claim.
-const MAX_AVOIDED: usize = 64;
+pub(crate) const MAX_AVOIDED: usize = 64;
 /// Minimum number of random bits in an IPv6 address: a million addresses then collide once in four thousand times.
 const MIN_RANDOM_BITS: u8 = 52;
 
@@ -251,7 +251,7 @@ impl<A: AgentApi> Driver<A> {
         }
     }
 
-    async fn leased_address(&self, id: &PoolId, mut container: Option<&str>) -> Result<IpAddr, DriverError> {
+    async fn leased_address(&self, id: &PoolId, container: Option<&str>) -> Result<IpAddr, DriverError> {
         let pool = id.range.unwrap_or(id.pool);
         let name = match id.owner.as_str() {
             "" => self.network_with(id.pool).await?,
@@ -259,21 +259,32 @@ impl<A: AgentApi> Driver<A> {
         };
         let fixed =
             if pool.addr().is_ipv4() { self.fixed_addresses(&name).await } else { Addresses::default() };
+        self.lease_avoiding(&name, pool, container, |ip| fixed.contains(ip)).await
+    }
+
+    /// Leases an address that is not fixed for another container, if the pool has such an address.
+    pub(crate) async fn lease_avoiding(
+        &self,
+        name: &str,
+        pool: IpNet,
+        mut container: Option<&str>,
+        is_fixed: impl Fn(IpAddr) -> bool,
+    ) -> Result<IpAddr, DriverError> {
         let mut avoided = Vec::new();
         loop {
             // A skipped address is not leased again for a while.
-            let ip = match self.agent().lease(&name, pool, container.take()).await {
-                Ok(ip) => ip,
-                // The files may name an address that no container has.
-                Err(error) => return avoided.first().copied().ok_or_else(|| driver_error(error)),
+            let ip = match (self.agent().lease(name, pool, container.take()).await, avoided.first()) {
+                // The pool is full, and the files may name an address that no container has.
+                (Err(AgentError::Refused(_)), Some(first)) => return Ok(*first),
+                (leased, _) => leased.map_err(driver_error)?,
             };
             let is_auxiliary =
                 |network: &Network| network.create.name == name && network.auxiliary.contains(&ip);
-            if self.read(|content| content.networks.values().any(is_auxiliary)) || self.is_mac_kept(&name, ip)
+            if self.read(|content| content.networks.values().any(is_auxiliary)) || self.is_mac_kept(name, ip)
             {
                 continue;
             }
-            if !fixed.contains(ip) || avoided.len() == MAX_AVOIDED {
+            if !is_fixed(ip) || avoided.len() == MAX_AVOIDED {
                 return Ok(ip);
             }
             avoided.push(ip);

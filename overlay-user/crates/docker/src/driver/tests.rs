@@ -3,6 +3,7 @@
 mod allocator;
 mod egress;
 mod fake;
+mod fixed_addresses;
 mod freed;
 mod histories;
 mod parity;
