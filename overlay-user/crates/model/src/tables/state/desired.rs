@@ -111,10 +111,7 @@ impl State {
                     direct: self.may_send_direct(network, endpoint),
                     policy: PortPolicy { is_recorded, ..PortPolicy::default() },
                     host_end,
-                    // The host forwards the messages of a relay.
-                    allow_dhcp_server: endpoint.allow_dhcp_server
-                        || endpoint.host_ports.has_dhcp_server()
-                        || is_egress && self.has_dhcp_port(network),
+                    allow_dhcp_server: self.may_serve_dhcp(endpoint, is_egress),
                     ..plain_port(network, endpoint)
                 };
                 tables.ports.insert(ifindex, port);
@@ -318,7 +315,7 @@ fn plain_port(network: &Network, endpoint: &Endpoint) -> Port {
         macs: endpoint.macs().collect(),
         allowed: own.map(IpNet::from).chain(endpoint.allowed_ips.iter().copied()).collect(),
         allow_ra: endpoint.allow_ra,
-        allow_dhcp_server: endpoint.allow_dhcp_server,
+        allow_dhcp_server: false,
         external_clients: false,
         egress: false,
         direct: false,

@@ -79,11 +79,14 @@ impl State {
             .any(|network| network.egress)
     }
 
-    /// Whether a local container publishes the port of a DHCP server through a network.
-    pub(super) fn has_dhcp_port(&self, network: &Network) -> bool {
-        let own = self.ports.keys().filter(|id| id.network() == network.name);
-        own.filter_map(|id| self.cluster()?.endpoints.get(id))
-            .any(|endpoint| endpoint.host_ports.has_dhcp_server())
+    /// Whether a local endpoint may send the messages of a DHCP server. An egress port forwards them from a relay to such a server.
+    pub(super) fn may_serve_dhcp(&self, endpoint: &Endpoint, is_egress: bool) -> bool {
+        let is_server = |it: &Endpoint| it.node == self.node_name && it.host_ports.has_dhcp_server();
+        let network = endpoint.network.as_str();
+        let cluster = self.cluster().filter(|_| is_egress && self.with_host_ports.contains(network));
+        endpoint.allow_dhcp_server
+            || is_server(endpoint)
+            || cluster.is_some_and(|cluster| cluster.endpoints_of(network).any(|(_, it)| is_server(it)))
     }
 
     pub(super) fn changes_published_vips(&self, changes: &ServiceChanges) -> bool {
