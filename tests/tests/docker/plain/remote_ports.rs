@@ -35,6 +35,7 @@ fn a_container_reaches_the_ports_of_its_project_at_its_own_host() -> Result<()> 
         &[
             ("each_address", each_address),
             ("second_network", second_network),
+            ("closed_host", closed_host),
             ("own_server", own_server),
             ("no_further_access", no_further_access),
             ("shared_network", shared_network),
@@ -96,6 +97,15 @@ fn each_address(site: &ComposeLab) -> Result<()> {
 /// Docker publishes the server's ports through `back`, which the client is not in.
 fn second_network(site: &ComposeLab) -> Result<()> {
     up(site, &FILE.replace("hostname: api,", "hostname: api, networks: [back, default],"))?;
+    gets(site, &format!("api {}", site.address(0, "shop-web-1")?))?;
+    has_no_notes(site)
+}
+
+/// With only `egress`, the network's gateway does not stand for the host. The same holds for a network that 0.4.0 has created.
+fn closed_host(site: &ComposeLab) -> Result<()> {
+    let network =
+        format!("default: {{ driver: overlay-ebpf, driver_opts: {{ egress: 'true' }}, {WITH_SUBNET} }}");
+    up(site, &FILE.replace("default: DRIVERS", &network))?;
     gets(site, &format!("api {}", site.address(0, "shop-web-1")?))?;
     has_no_notes(site)
 }

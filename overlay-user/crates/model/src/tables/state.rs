@@ -101,7 +101,7 @@ pub struct State {
     /// The networks that external clients enter.
     published: BTreeSet<String>,
     host_gateways: host_gateway::HostGateways,
-    remote_ports: remote_ports::RemotePorts,
+    remote_ports: remote_ports::TranslationsByNetwork,
     direct: direct::DirectNetworks,
     named_ports: policy::NamedPorts,
     revision: Revision,

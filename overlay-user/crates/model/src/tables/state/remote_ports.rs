@@ -20,13 +20,13 @@ use crate::{
 };
 
 /// The translations for the clients in each network.
-pub(super) type RemotePorts = BTreeMap<String, Vec<Translation>>;
+pub(super) type TranslationsByNetwork = BTreeMap<String, Vec<Translation>>;
 
 impl State {
     /// The remote ports that no container or service has on this node.
     #[doc(hidden)]
-    pub fn find_remote_ports(&self) -> RemotePorts {
-        let mut found = RemotePorts::new();
+    pub fn find_remote_ports(&self) -> TranslationsByNetwork {
+        let mut found = TranslationsByNetwork::new();
         let Some(cluster) = self.cluster() else { return found };
         let endpoints = self.with_host_ports.iter().flat_map(|network| cluster.endpoints_of(network));
         let (local, remote): (Vec<_>, Vec<_>) = endpoints
@@ -61,7 +61,7 @@ impl State {
 
     /// Sets the remote ports, and returns whether they changed.
     #[doc(hidden)]
-    pub fn set_remote_ports(&mut self, mut ports: RemotePorts) -> bool {
+    pub fn set_remote_ports(&mut self, mut ports: TranslationsByNetwork) -> bool {
         ports.retain(|_, rules| !rules.is_empty());
         let is_changed = mem::replace(&mut self.remote_ports, ports) != self.remote_ports;
         if is_changed {
@@ -85,11 +85,10 @@ impl State {
             .filter_map(|(name, all)| Some((cluster.networks.get(name).filter(|it| it.egress)?, all)))
     }
 
-    /// Adds the remote ports of the networks whose gateway stands for the host. Earlier networks stay as they are.
+    /// Adds the remote ports at each address of this host.
     pub(super) fn add_remote_ports(&self, tables: &mut Tables, cluster: &Cluster, underlay: &Underlay) {
         for (name, rules) in &self.remote_ports {
-            let network = cluster.networks.get(name).filter(|network| self.has_host_gateway(network));
-            let Some(network) = network else { continue };
+            let Some(network) = cluster.networks.get(name) else { continue };
             for rule in rules {
                 for ip in host_addresses(underlay).filter(|ip| rule.is_open_at(*ip)) {
                     let at = PublishedMatch { clients: rule.from, ..from_container(rule.at(), ip) };
@@ -168,19 +167,11 @@ mod tests {
                 state.apply(Event::PortUp { id: id.clone(), ifindex: Ifindex(number), peer: PortPeer::Veth });
             }
         }
-        let vni = cluster.networks[network].vni;
         state.apply(Event::Cluster(cluster));
         state.apply(Event::Underlay(Underlay { local_ips: [[172, 17, 0, 1].into()].into(), ..underlay() }));
         state.set_remote_ports(state.find_remote_ports());
-        let entries = |state: &State| -> Vec<String> {
-            let published = state.tables().expect("tables").published.into_iter();
-            published
-                .filter_map(|(at, to)| Some(format!("{} {} {}", at.clients?, at.port, to?.vip)))
-                .collect()
-        };
-        assert_eq!(entries(&state), [""; 0], "the gateway does not stand for the host");
-        state.set_host_gateways([((vni, [10, 2, 0, 254].into()), [172, 17, 0, 1].into())].into());
-        entries(&state)
+        let published = state.tables().expect("tables").published.into_iter();
+        published.filter_map(|(at, to)| Some(format!("{} {} {}", at.clients?, at.port, to?.vip))).collect()
     }
 
     #[test]
