@@ -222,7 +222,11 @@ fn services_on(kernel: &Kernel, cases: Option<&str>) -> Result<Count> {
         (Some(cases), _) => (format!("{CASES}='{cases}' "), "differential::both".to_owned()),
         (_, modules) => (String::new(), modules.unwrap_or_else(|_| DOCKER.join(" "))),
     };
-    let command = format!("{cases}'{}' --test-threads=1 --nocapture {filters}", test.1.display());
+    // Under emulation, an unoptimised agent is too slow also outside the plugin.
+    let binary = "OVERLAY_BIN=\"$OVERLAY_PLUGIN_DIR/rootfs/overlay\"";
+    let run = format!("{binary} {cases}'{}' --test-threads=1 --nocapture {filters}", test.1.display());
+    // The DNS server needs /dev/net/tun, which systemd creates on a real host.
+    let command = format!("modprobe tun\n{run}");
     let (image, disk) = engines::machine(kernel, &test.1, &command, true)?;
     println!("{}  boots {} with Docker's engine", kernel.series, kernel.release);
     let machine = Machine { image: &image, disk: Some(&disk), clock: Some(Clock::Slow) };
