@@ -23,6 +23,8 @@ use overlay_util::words::quoted;
 pub(crate) use self::addresses::Addresses;
 use self::document::{Document, Service};
 
+/// A plugin's name may also have a registry and a tag.
+const DRIVER: &str = "overlay-ebpf";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The most uses of `include` and `extends` in a project. This also ends a cycle.
 const MAX_REFERENCES: usize = 256;
@@ -59,6 +61,7 @@ fn name(path: &Path) -> String {
 pub(crate) struct Project {
     services: BTreeMap<String, Declared>,
     volumes_with_driver: BTreeSet<String>,
+    has_our_driver: bool,
     /// The Compose files, their environment files, and the paths that the services mount.
     settings: BTreeSet<PathBuf>,
     /// The first fault. The other files still count.
@@ -72,6 +75,7 @@ struct Declared {
     /// The position in `links` of the last list. With the tag `!reset` or `!override`, that list replaces the earlier links.
     last_list: usize,
     host_ports: Vec<u16>,
+    is_left_out: bool,
     /// Whether each source of a mount is writable.
     mounts: BTreeMap<String, bool>,
 }
@@ -123,6 +127,11 @@ impl Project {
         })
     }
 
+    /// Whether the project is meant to span hosts, and leaves a service to the other hosts.
+    pub(crate) fn leaves_out(&self, service: &str) -> bool {
+        self.has_our_driver && self.services.get(service).is_some_and(|it| it.is_left_out)
+    }
+
     /// The service that publishes a port of its host.
     pub(crate) fn publisher(&self, port: u16) -> Option<&String> {
         self.services.iter().find(|(_, it)| it.host_ports.contains(&port)).map(|(name, _)| name)
@@ -158,6 +167,7 @@ impl Reader {
         }
         self.project.settings.insert(dir.join(".env"));
         self.project.volumes_with_driver.extend(document.volumes_with_driver().cloned());
+        self.project.has_our_driver |= document.network_drivers().any(|driver| driver.contains(DRIVER));
         for (name, service) in document.services() {
             self.add_service(name, service, path, dir);
         }
@@ -180,6 +190,7 @@ impl Reader {
             declared.last_list = declared.links.len();
             declared.links.extend_from_slice(links);
         }
+        declared.is_left_out = service.is_left_out().unwrap_or(declared.is_left_out);
         declared.host_ports.extend(service.host_ports());
         declared.mounts.extend(service.mounts().map(|(source, writes)| (source.to_owned(), writes)));
     }

@@ -3,6 +3,7 @@
 mod containers;
 mod discovery;
 mod labels;
+mod outsiders;
 mod placement;
 mod projects;
 mod proxies;

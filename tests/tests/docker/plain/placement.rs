@@ -48,6 +48,18 @@ networks:
   default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
   back: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
 ";
+const BRIDGED_CLIENT: &str = "
+name: shop
+services:
+  web: { image: nginx, depends_on: [db], NETWORK }
+  db: { image: redis }
+  cache: { image: redis }
+  setup: { image: nginx, command: [sh, -c, exit], network_mode: bridge }
+  exporter: { image: nginx, depends_on: [setup], network_mode: bridge }
+networks:
+  default: { driver: overlay-ebpf, ipam: { driver: overlay-ebpf } }
+  forgotten: {}
+";
 const VOLUME: &str = "
 name: shop
 services:
@@ -73,6 +85,7 @@ fn a_service_on_another_host_keeps_what_the_file_says() -> Result<()> {
             ("reset_links", reset_links),
             ("unread_file", unread_file),
             ("host_port", host_port),
+            ("bridged_client", bridged_client),
             ("fixed_addresses", fixed_addresses),
             ("volume", volume),
             ("volumes_from", volumes_from),
@@ -241,6 +254,23 @@ fn host_port(site: &ComposeLab) -> Result<()> {
     site.sh(0, up)?;
     site.prints(0, ping, "PONG")?;
     has_no_notes(site)
+}
+
+/// A bridge does not span hosts. The dependency of `exporter` does not run either, but only because it has finished.
+fn bridged_client(site: &ComposeLab) -> Result<()> {
+    let up = |network| {
+        let [db, _] = start_servers(site, &BRIDGED_CLIENT.replace("NETWORK", network))?;
+        site.sh(0, "docker compose -f compose.yaml -f placed.yaml up -d").map(|_| db)
+    };
+    for network in ["network_mode: bridge", "networks: [forgotten]"] {
+        up(network)?;
+        ensure!(lookup(site, "shop-web-1", "db")?.is_empty(), "the name resolves with {network}");
+        site.reports(0, r#"\"shop/web\" is in no network that spans hosts, so it cannot reach \"db\""#)?;
+        let db = up("networks: [default]")?;
+        ensure!(lookup(site, "shop-web-1", "db")? == db, "the remedy does not work");
+        has_no_notes(site)?;
+    }
+    Ok(())
 }
 
 /// The manual's override leaves out a service together with the service whose volumes it uses.

@@ -11,6 +11,12 @@ pub(super) struct Document {
     include: Resettable<Vec<Include>>,
     services: Resettable<BTreeMap<String, Resettable<Service>>>,
     volumes: Resettable<BTreeMap<String, Resettable<Volume>>>,
+    networks: Resettable<BTreeMap<String, Resettable<Network>>>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Network {
+    driver: Resettable<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -34,6 +40,20 @@ pub(super) struct Service {
     volumes: Resettable<Vec<Mount>>,
     extends: Resettable<Extends>,
     env_file: Resettable<EnvFiles>,
+    scale: Resettable<Count>,
+    deploy: Resettable<Deploy>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Deploy {
+    replicas: Resettable<Count>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum Count {
+    Number(u64),
+    Other(IgnoredAny),
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -104,6 +124,10 @@ impl Document {
         all.filter(move |(_, volume)| volume.as_ref().is_some_and(has_driver)).map(|(name, _)| name)
     }
 
+    pub(super) fn network_drivers(&self) -> impl Iterator<Item = &String> {
+        self.networks.iter().flatten().filter_map(|(_, network)| network.as_ref()?.driver.as_ref())
+    }
+
     pub(super) fn service(&self, name: &str) -> Option<&Service> {
         self.services.as_ref()?.get(name)?.as_ref()
     }
@@ -120,6 +144,12 @@ impl Service {
 
     pub(super) fn links(&self) -> Option<&[String]> {
         self.links.as_deref()
+    }
+
+    /// Whether it has no replicas. `None` if this definition does not set their number.
+    pub(super) fn is_left_out(&self) -> Option<bool> {
+        let count = self.scale.as_ref().or_else(|| self.deploy.as_ref()?.replicas.as_ref())?;
+        Some(matches!(count, Count::Number(0)))
     }
 
     pub(super) fn env_files(&self) -> impl Iterator<Item = &str> {

@@ -5,7 +5,7 @@ use std::{fmt, marker::PhantomData, ops::Deref};
 use serde::{
     Deserialize, Deserializer,
     de::{
-        Error, MapAccess, SeqAccess, Visitor,
+        Error, IntoDeserializer as _, MapAccess, SeqAccess, Visitor,
         value::{MapAccessDeserializer, SeqAccessDeserializer, StrDeserializer},
     },
 };
@@ -43,7 +43,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ValueVisitor<T> {
     type Value = Option<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a mapping, a sequence, a string or null")
+        f.write_str("a mapping, a sequence, a string, an integer or null")
     }
 
     fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
@@ -60,6 +60,14 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ValueVisitor<T> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
         (!NULLS.contains(&text)).then(|| T::deserialize(StrDeserializer::new(text))).transpose()
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
+        T::deserialize(number.into_deserializer()).map(Some)
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<Self::Value, E> {
+        T::deserialize(number.into_deserializer()).map(Some)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Self::Value, A::Error> {

@@ -203,6 +203,22 @@ fn each_way_to_write_a_fixed_address_is_found() {
 }
 
 #[test]
+fn only_a_project_with_our_driver_leaves_a_service_to_other_hosts() {
+    for (driver, first, second, is_left_out) in [
+        ("overlay-ebpf", "scale: 2", "scale: 0", true),
+        ("example/overlay-ebpf:1", "deploy: { replicas: 0 }", "deploy: {}", true),
+        ("overlay-ebpf", "scale: 0", "scale: '${COUNT}'", false),
+        ("overlay-ebpf", "", "deploy: !reset null", false),
+        ("overlay", "", "scale: 0", false),
+    ] {
+        let networks = format!("networks: {{ front: null, default: {{ driver: '{driver}' }} }}");
+        let [a, b] = [first, second].map(|keys| format!("services: {{ db: {{ {keys} }} }}\n{networks}"));
+        let project = read("a.yaml,b.yaml", &[("a.yaml", a.as_bytes()), ("b.yaml", b.as_bytes())]);
+        assert_eq!((project.fault("db"), project.leaves_out("db")), (None, is_left_out), "{a}\n{b}");
+    }
+}
+
+#[test]
 fn a_mounted_file_that_hangs_hides_no_link() {
     let dir = write(&[("mounts.yaml", PLAIN.as_bytes())]);
     let hang = |_: &Path| {

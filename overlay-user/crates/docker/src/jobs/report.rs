@@ -95,6 +95,7 @@ impl Job for Review {
             reviewed.findings(&if needs_endpoints { driver.agent().endpoints().await? } else { Vec::new() });
         problems
             .extend(driver.snapshot.swarm.current().and_then(|it| reviewed.undiscovered_ports(&it.services)));
+        problems.extend(reviewed.outsiders().await);
         let is_settled = problems.is_empty() && !needs_flows && !lacks_peer;
         let next = if is_settled { Next::OnChange } else { Next::After(POLL_INTERVAL) };
         turn.report(problems);

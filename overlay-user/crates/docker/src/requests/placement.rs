@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Whether a service of a container's project has no running container on this host.
-fn is_elsewhere(view: &HostView, container: &Container, service: &str) -> bool {
+pub(super) fn is_elsewhere(view: &HostView, container: &Container, service: &str) -> bool {
     let is_it = |other: &Container| {
         other.compose_label("project") == container.compose_label("project")
             && other.compose_label("service") == Some(service)
@@ -137,7 +137,7 @@ impl Reviewed<'_> {
 }
 
 /// The replicas of a service get one note.
-fn with_fix(messages: impl Iterator<Item = String>, fix: &str) -> Vec<Problem> {
+pub(super) fn with_fix(messages: impl Iterator<Item = String>, fix: &str) -> Vec<Problem> {
     let messages: BTreeSet<_> = messages.collect();
     messages.into_iter().map(|it| Problem::new(ProblemCode::OptionIgnored, it).with_fix(fix)).collect()
 }

@@ -19,6 +19,7 @@ pub(super) const UNLISTED: &str =
     "tell a proxy the port, as with the label `traefik.http.services.NAME.loadbalancer.server.port`";
 pub(super) const REMOTE_PROXY: &str = "run the proxy and its backends on one host; or give the proxy a backend's DNS name, and remove that backend's proxy settings";
 pub(super) const REMOTE_HOST_PORT: &str = "run both services on one host; or let the client use the service's name; or replace `ports:` with the label `overlay.publish`, which opens the port on every host";
+pub(super) const OUTSIDER: &str = "give both services a network that has the keys `driver` and `ipam` and is not Docker's `bridge`, and remove `network_mode: bridge`; or run both services on one host";
 pub(super) const DOCKERS_RANGE: &str = "if that range lists trusted proxies or allowed clients, add the network's subnet to the list; or give the network a subnet in 172.16.0.0/16";
 pub(super) const SPLIT_MOUNT: &str = "if the services exchange files there, run them on one host, or use storage that the hosts share, such as NFS";
 pub(super) const HOST_MODE: &str =
@@ -151,6 +152,7 @@ pub(super) const COMPOSE: &[Row] = rows! {
     "dns_opt: ndots", Reported(NOTE, &[]), "in a network with a subnet and the option `dns`, add `dns_search: internal`";
     "mac_address", Honoured, "the endpoint has it";
     "network_mode: service", Honoured, "both containers have the names and rules of the first; an `overlay.` label on the second is reported";
+    "network_mode: bridge, or only bridge networks", Reported(NOTE, &[]), OUTSIDER;
     "network_mode: host", Reported(NOTE, &[]), "the container reaches all containers of a network without a subnet, if one of them runs on its host; otherwise, outside a swarm, run `overlay network update NAME --host`";
     "healthcheck", Honoured, "our services leave out an unhealthy container";
     "restart", Honoured, "the driver repeats a restart that has failed during its outage";
