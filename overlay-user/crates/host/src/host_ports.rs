@@ -16,7 +16,7 @@ use rustix::{
     net::{AddressFamily, SocketFlags, SocketType, bind, ipproto, socket_with, sockopt},
 };
 
-pub use self::servers::with_server;
+pub use self::servers::{listening_ports, with_server};
 
 /// The socket tables in `/proc/net`, each with the state of a listening socket: `TCP_LISTEN`, or `TCP_CLOSE` for
 /// unconnected UDP.

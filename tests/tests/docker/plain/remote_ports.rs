@@ -10,6 +10,7 @@ use super::{
     published::{ANSWER, CREATE, STOP_DNS},
     run_cases,
 };
+use crate::cli::status_field;
 
 const FILE: &str = "
 name: shop
@@ -40,6 +41,7 @@ fn a_container_reaches_the_ports_of_its_project_at_its_own_host() -> Result<()> 
             ("no_further_access", no_further_access),
             ("shared_network", shared_network),
             ("unreachable_clients", unreachable_clients),
+            ("program_on_the_host", program_on_the_host),
         ],
     )
 }
@@ -169,4 +171,23 @@ fn unreachable_clients(site: &ComposeLab) -> Result<()> {
         site.clear()?;
     }
     Ok(())
+}
+
+/// A program on the host gets no translation, so it gets a note, unless a server on the host accepts its connection.
+fn program_on_the_host(site: &ComposeLab) -> Result<()> {
+    up(site, &FILE.replace("127.0.0.1:7081", "7081"))?;
+    gets(site, "api ")?;
+    let fetch = |address: &str| format!("timeout 2 busybox wget -qO- http://{address}");
+    site.sh(0, "docker run -d --name own -h own -p 127.0.0.1:7081:80 nginx")?;
+    site.prints(0, &fetch("127.0.0.1:7081"), "own ")?;
+    let note =
+        |port| format!(r#"tried port {port}/tcp of this host, but \"shop/api\" publishes that port on h2"#);
+    site.prints(0, &format!("! {} 2>&1", fetch("localhost:7080")), "refused")?;
+    site.reports(0, &note(7080))?;
+    let notes = status_field(site.engine(0)?, "notes")?;
+    ensure!(!notes.contains("7081"), "the notes are {notes}");
+    site.prints(0, &fetch(&format!("{}:7080", site.engine(1)?.address)), "api ")?;
+    site.sh(0, "docker rm -f own")?;
+    site.prints(0, &format!("! {} 2>&1", fetch("127.0.0.1:7081")), "refused")?;
+    site.reports(0, &note(7081))
 }

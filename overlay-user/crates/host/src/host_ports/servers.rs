@@ -16,17 +16,28 @@ pub fn with_server(ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort> {
     servers.map(|(at, _)| at).collect()
 }
 
+/// The ports on which any process listens, at any address.
+pub fn listening_ports() -> BTreeSet<NodePort> {
+    sockets().filter(|socket| socket.listening).map(|socket| port_of(&socket)).collect()
+}
+
 fn servers() -> impl Iterator<Item = (NodePort, Inode)> {
-    let sockets = LISTS.into_iter().flat_map(|(list, protocol, listen_state)| {
+    sockets().filter(Socket::is_open).map(|socket| (port_of(&socket), socket.inode))
+}
+
+const fn port_of(socket: &Socket) -> NodePort {
+    NodePort { port: socket.at.port(), protocol: socket.protocol }
+}
+
+/// The listening TCP sockets, and all UDP sockets.
+fn sockets() -> impl Iterator<Item = Socket> {
+    LISTS.into_iter().flat_map(|(list, protocol, listen_state)| {
         let lines = File::open(list_path(list)).into_iter().flat_map(|file| BufReader::new(file).lines());
         let all =
             lines.map_while(Result::ok).filter_map(move |line| Socket::parse(&line, protocol, listen_state));
         // The kernel lists the listening TCP sockets first (`tcp_get_idx`).
         all.take_while(move |socket| socket.listening || protocol != Protocol::Tcp)
-    });
-    sockets
-        .filter(Socket::is_open)
-        .map(|socket| (NodePort { port: socket.at.port(), protocol: socket.protocol }, socket.inode))
+    })
 }
 
 #[cfg(test)]

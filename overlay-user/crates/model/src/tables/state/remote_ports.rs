@@ -70,6 +70,20 @@ impl State {
         is_changed
     }
 
+    /// Each remote port, with the endpoint that serves it.
+    #[doc(hidden)]
+    pub fn remote_servers(&self) -> BTreeMap<NodePort, &Endpoint> {
+        let mut servers = BTreeMap::new();
+        let Some(cluster) = self.cluster() else { return servers };
+        for (network, rules) in &self.remote_ports {
+            let endpoints = cluster.endpoints_of(network).map(|(_, endpoint)| endpoint);
+            let by_ip: BTreeMap<_, _> =
+                endpoints.flat_map(|it| it.ips.iter().map(move |ip| (*ip, it))).collect();
+            servers.extend(rules.iter().filter_map(|rule| Some((rule.at(), *by_ip.get(&rule.to.ip())?))));
+        }
+        servers
+    }
+
     /// The networks with egress in which this node has containers, each with those containers.
     fn local_containers<'c>(
         &self,
