@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_host::{firewall::Attempts, host_ports::listening_ports};
+use overlay_host::firewall::Attempts;
 use overlay_model::{
     cluster::NodePort,
     problem::{Problem, ProblemCode},
@@ -18,7 +18,7 @@ use overlay_model::{
 };
 use overlay_util::words::quoted;
 
-use super::{gateway_sources::GatewaySources, health::WatchedCounter};
+use super::{edge::Netfilter, gateway_sources::GatewaySources, health::WatchedCounter};
 
 /// How long a connection is noted.
 const LIFETIME: Duration = Duration::from_mins(5);
@@ -45,7 +45,7 @@ pub(super) struct HostAttempts {
 }
 
 impl HostAttempts {
-    pub(super) fn sync(&mut self, state: &State, sources: &GatewaySources) {
+    pub(super) fn sync(&mut self, state: &State, sources: &GatewaySources, kernel: &dyn Netfilter) {
         let desired = Watched {
             addresses: unreachable(state, sources),
             bridges: state.underlay().map_or_default(|underlay| underlay.container_bridges.clone()),
@@ -56,7 +56,7 @@ impl HostAttempts {
         }
         // The old table's counts would be lost.
         self.tried_networks();
-        self.tried_ports();
+        self.tried_ports(kernel);
         self.watched = desired;
         let (table, Watched { addresses, bridges, ports }) = (self.table.take(), &self.watched);
         restart(&mut self.networks, addresses.keys().cloned());
@@ -70,9 +70,9 @@ impl HostAttempts {
         }
     }
 
-    pub(super) fn notes(&mut self, state: &State) -> Vec<Problem> {
+    pub(super) fn notes(&mut self, state: &State, kernel: &dyn Netfilter) -> Vec<Problem> {
         let mut notes: Vec<_> = self.tried_networks().iter().map(|network| network_note(network)).collect();
-        let ports = self.tried_ports();
+        let ports = self.tried_ports(kernel);
         if !ports.is_empty() {
             let servers = state.remote_servers();
             notes.extend(ports.into_iter().filter_map(|at| {
@@ -93,7 +93,7 @@ impl HostAttempts {
     }
 
     /// Reads the counters, and returns the ports with a recent connection and without a server on this host.
-    fn tried_ports(&mut self) -> Vec<NodePort> {
+    fn tried_ports(&mut self, kernel: &dyn Netfilter) -> Vec<NodePort> {
         let table = self.table.as_ref().filter(|_| !self.ports.is_empty());
         let counts = table.and_then(|table| table.port_counts().ok()).unwrap_or_default();
         let (mut tried, mut listening) = (Vec::new(), None);
@@ -101,7 +101,7 @@ impl HostAttempts {
             if !counter.observe(count, Instant::now(), LIFETIME) {
                 continue;
             }
-            if listening.get_or_insert_with(listening_ports).contains(at) {
+            if listening.get_or_insert_with(|| kernel.listening_ports()).contains(at) {
                 // That server has accepted the connections.
                 *counter = WatchedCounter::default();
                 counter.observe(count, Instant::now(), LIFETIME);

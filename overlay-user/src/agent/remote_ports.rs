@@ -1,16 +1,19 @@
 //! Leaves a remote port to a server on this host. `State::find_remote_ports` defines these ports.
 //!
-//! The agent binds no socket to a remote port, so a server may take the port at any time. That server keeps the port for as long as
-//! the project publishes it. Otherwise its clients would reach the project's container whenever the server restarts.
+//! The agent binds no socket to a remote port, so a server may take the port at any time, with a socket or a NAT rule. That server
+//! keeps the port for as long as the project publishes it. Otherwise its clients would reach the project's container whenever the server restarts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use overlay_host::firewall::Connections;
 use overlay_model::{
     cluster::{NodePort, Translation},
     problem::{Problem, ProblemCode},
     tables::state::State,
 };
 use overlay_util::words::list;
+
+use super::{edge::Netfilter, endpoints::Bindings};
 
 #[derive(Default)]
 pub(super) struct RemotePorts {
@@ -28,14 +31,12 @@ impl RemotePorts {
         self.known.clear();
     }
 
-    /// Updates the state, and returns whether it has changed. `with_server` selects the ports on which another process listens.
-    pub(super) fn sync(
-        &mut self,
-        state: &mut State,
-        with_server: impl FnOnce(&BTreeSet<NodePort>) -> BTreeSet<NodePort>,
-    ) -> bool {
+    /// Updates the state, and returns whether it has changed.
+    pub(super) fn sync(&mut self, state: &mut State, bindings: &Bindings, kernel: &dyn Netfilter) -> bool {
         let mut found = state.find_remote_ports();
-        self.update(found.values().flatten().map(Translation::at).collect(), with_server);
+        self.update(found.values().flatten().map(Translation::at).collect(), |ports| {
+            &kernel.with_server(ports) | &kernel.with_nat_rule(ports, &to_host(state, bindings, &found))
+        });
         for rules in found.values_mut() {
             rules.retain(|rule| !self.yielded.contains(&rule.at()));
         }
@@ -65,6 +66,27 @@ impl RemotePorts {
         let fix = "if that server is gone for good, restart the agent on this host";
         (!unserved.is_empty()).then(|| Problem::new(ProblemCode::PortLimited, message).with_fix(fix))
     }
+}
+
+/// The connections of the remote ports' clients to each address of this host, as the host's firewall would see them.
+fn to_host<'b>(
+    state: &State,
+    bindings: &'b Bindings,
+    translations: &BTreeMap<String, Vec<Translation>>,
+) -> Vec<Connections<'b>> {
+    let mut all = Vec::new();
+    for (id, binding) in bindings.of_host() {
+        let rules = translations.get(id.network()).into_iter().flatten();
+        for source in rules.filter_map(|rule| rule.from).collect::<BTreeSet<_>>() {
+            for address in state.host_addresses().filter(|ip| ip.is_ipv4() == source.addr().is_ipv4()) {
+                let mut connections = Connections::of(source);
+                connections.destination = address.into();
+                connections.input = Some(&binding.ifname);
+                all.push(connections);
+            }
+        }
+    }
+    all
 }
 
 #[cfg(test)]

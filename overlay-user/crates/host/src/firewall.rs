@@ -47,6 +47,7 @@ mod rule;
 mod selective;
 mod set;
 mod standby;
+mod taken_ports;
 pub mod trace;
 mod transit;
 mod unmasqueraded;
@@ -79,6 +80,7 @@ pub use self::{
     reply_sources::install_reply_sources,
     selective::{Fate, forwarding_fate},
     standby::Standby,
+    taken_ports::with_nat_rule,
     transit::{NoTransit, sync_transit_rules},
     unmasqueraded::{MASQUERADE_COMMAND, Unmasqueraded},
     watch::RulesetWatch,

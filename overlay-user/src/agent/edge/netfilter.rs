@@ -10,8 +10,8 @@ use std::{
 use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
-        self, ConnectionCounters, Fingerprint, FirewallError, FirewallPrograms, NoTransit, OtherFirewall,
-        RuleChange, Rules, Standby, Table, Translation,
+        self, ConnectionCounters, Connections, Fingerprint, FirewallError, FirewallPrograms, NoTransit,
+        OtherFirewall, RuleChange, Rules, Standby, Table, Translation,
     },
     forwarding::{Family, Forwarding},
     host_ports,
@@ -43,6 +43,12 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
     fn reserve(&self) -> Reserve;
     fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort>;
+    fn with_nat_rule(
+        &self,
+        ports: &BTreeSet<NodePort>,
+        connections: &[Connections<'_>],
+    ) -> BTreeSet<NodePort>;
+    fn listening_ports(&self) -> BTreeSet<NodePort>;
 
     // Sysctls.
     fn forwarding(&self, family: Family) -> Forwarding;
@@ -120,6 +126,18 @@ impl Netfilter for Nftables {
 
     fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort> {
         host_ports::with_server(ports)
+    }
+
+    fn with_nat_rule(
+        &self,
+        ports: &BTreeSet<NodePort>,
+        connections: &[Connections<'_>],
+    ) -> BTreeSet<NodePort> {
+        firewall::with_nat_rule(ports, connections)
+    }
+
+    fn listening_ports(&self) -> BTreeSet<NodePort> {
+        host_ports::listening_ports()
     }
 
     fn forwarding(&self, family: Family) -> Forwarding {

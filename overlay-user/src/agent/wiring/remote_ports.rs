@@ -24,7 +24,7 @@ impl Part for RemotePorts {
     }
 
     async fn sync(&self, agent: &mut Agent) {
-        if agent.remote_ports.sync(&mut agent.state, |ports| agent.firewall.kernel.with_server(ports)) {
+        if agent.remote_ports.sync(&mut agent.state, agent.endpoints.bindings(), &*agent.firewall.kernel) {
             agent.notify(Update::Node);
         }
     }

@@ -98,7 +98,7 @@ impl Part for Attempts {
 
     async fn sync(&self, agent: &mut Agent) {
         let sources = agent.gateway_sources();
-        agent.host_attempts.sync(&agent.state, &sources);
+        agent.host_attempts.sync(&agent.state, &sources, &*agent.firewall.kernel);
     }
 }
 

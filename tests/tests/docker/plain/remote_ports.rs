@@ -38,6 +38,7 @@ fn a_container_reaches_the_ports_of_its_project_at_its_own_host() -> Result<()> 
             ("second_network", second_network),
             ("closed_host", closed_host),
             ("own_server", own_server),
+            ("own_nat_rule", own_nat_rule),
             ("no_further_access", no_further_access),
             ("shared_network", shared_network),
             ("unreachable_clients", unreachable_clients),
@@ -128,6 +129,32 @@ fn own_server(site: &ComposeLab) -> Result<()> {
     has_no_notes(site)?;
     site.sh(1, "docker compose start api")?;
     gets(site, "api ")
+}
+
+/// A server behind a NAT rule has no socket on the port. It keeps the clients that its rule selects, as on a bridge.
+fn own_nat_rule(site: &ComposeLab) -> Result<()> {
+    let rule = |action: &str, clients: &str| {
+        let target = "-j DNAT --to-destination 172.17.0.1:7090";
+        site.sh(0, &format!("iptables -t nat {action} PREROUTING {clients} -p tcp --dport 7080 {target}"))
+    };
+    let only_egress =
+        format!("default: {{ driver: overlay-ebpf, driver_opts: {{ egress: 'true' }}, {WITH_SUBNET} }}");
+    for file in
+        [FILE.replace("DRIVERS", "{}"), FILE.to_owned(), FILE.replace("default: DRIVERS", &only_egress)]
+    {
+        site.sh(0, "docker run -d --name own -h own -p 7090:80 nginx")?;
+        rule("-I", "-i eth0")?;
+        if file.contains("DRIVERS") {
+            up(site, &file)?;
+        } else {
+            site.write_compose(&file)?;
+            site.sh(0, "docker compose up -d")?;
+        }
+        let pages = gets(site, "api ").and_then(|()| rule("-I", "")).and_then(|_| gets(site, "own "));
+        pages.and(rule("-D", "-i eth0")).and(rule("-D", "")).context(file)?;
+        site.clear()?;
+    }
+    Ok(())
 }
 
 /// Policies see both containers, and the port stays closed to all other clients of the first host.

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use overlay_host::{
-    firewall::{Connections, Fate, forwarding_fate},
+    firewall::{Connections, Fate, forwarding_fate, with_nat_rule},
     traffic::{Outcome, Probe},
 };
 use overlay_lab::{Netns, add_address, figure, wait_for};
+use overlay_model::cluster::{NodePort, Protocol};
 use proptest::{
     collection::vec, option, prelude::*, sample::select, strategy::ValueTree as _, test_runner::TestRunner,
 };
@@ -71,14 +72,14 @@ fn command(program: &str, drops: bool, chains: &[Vec<Vec<Part>>]) -> String {
 }
 
 /// A client, a router and a server.
-fn lab() -> [Netns; 3] {
+fn lab(test: &str) -> [Netns; 3] {
     let [client, router, server] = ["client", "router", "server"]
-        .map(|name| Netns::recreate(&format!("ovt-fate-{name}")).expect("a namespace"));
+        .map(|name| Netns::recreate(&format!("ovt-{test}-{name}")).expect("a namespace"));
     for (end, name, device, network) in
         [(&client, "client", "in0", BLUE), (&server, "server", "out0", OUTSIDE)]
     {
         router
-            .ip(&format!("link add {device} up type veth peer name eth0 netns ovt-fate-{name}"))
+            .ip(&format!("link add {device} up type veth peer name eth0 netns ovt-{test}-{name}"))
             .expect("added");
         end.ip("link set eth0 up").expect("up");
         for (family, length) in [(0, 24), (1, 64)] {
@@ -121,7 +122,7 @@ fn the_reader_predicts_the_fate_of_a_packet_or_admits_that_it_cannot() {
         ("nft", 1),
     ];
     for (program, family) in programs {
-        let [client, router, server] = lab();
+        let [client, router, server] = lab("fate");
         let [from, to] = [BLUE, OUTSIDE].map(|network| addresses(network, PEER)[family]);
         for _ in 0..RULE_SETS.div_ceil(programs.len()) {
             let (drops, chains) = rule_set.new_tree(&mut runner).expect("generated").current();
@@ -155,4 +156,64 @@ fn the_reader_predicts_the_fate_of_a_packet_or_admits_that_it_cannot() {
         format!("{accepted} accepted, {dropped} dropped, {unknown} unknown"),
     );
     assert!(unknown < accepted.min(dropped));
+}
+
+/// Conditions that select ports. Each rule is tried alone, and after one of the `EXEMPTIONS`.
+#[rustfmt::skip]
+const NAMED_PORTS: &[Part] = &[
+    ["-p tcp --dport 80", "tcp dport 80"], ["-p udp --dport 54:80", "udp dport 54-80"],
+    ["-p tcp -m multiport --dports 22,443", "tcp dport { 22, 443 }"], ["-p tcp -m multiport --dports 22,79:80", "tcp dport { 22, 79-80 }"],
+    ["-p tcp --dport 81:65535", "tcp dport { 1-79, 81-65535 }"], ["-i out0 -p tcp --dport 80", "iifname out0 tcp dport 80"],
+    ["-i in+ -d ROUTER -p tcp --dport 80", "iifname in* IP daddr ROUTER tcp dport 80"], ["-d SERVER -p tcp --dport 80", "IP daddr SERVER tcp dport 80"],
+    ["! -s CLIENT -p tcp --dport 80", "IP saddr != CLIENT tcp dport 80"], ["-m addrtype --dst-type LOCAL -p tcp --dport 80", "fib daddr type local tcp dport 80"],
+];
+const EXEMPTIONS: [Part; 2] =
+    [["-p udp --dport 1", "udp dport 1"], ["-p tcp --dport 80", "tcp dport { 80, 81 }"]];
+
+#[test]
+fn the_reader_finds_the_ports_that_a_nat_rule_takes() {
+    let probes =
+        [(Probe::Tcp(80), Protocol::Tcp), (Probe::Tcp(443), Protocol::Tcp), (Probe::Udp(54), Protocol::Udp)];
+    let port = |(probe, protocol): (Probe, _)| NodePort { port: probe.port().expect("a port"), protocol };
+    for (program, family) in [("iptables-nft", 0), ("ip6tables-legacy", 1), ("nft", 0), ("nft", 1)] {
+        let [client, router, server] = lab("taken");
+        let [from, host, to] =
+            [(BLUE, PEER), (BLUE, HOST), (OUTSIDE, PEER)].map(|(net, it)| addresses(net, it)[family]);
+        let mut connections = Connections::of(from.into());
+        connections.destination = host.into();
+        connections.input = Some("in0");
+        let mut total = 0;
+        for (named, exemption) in
+            NAMED_PORTS.iter().flat_map(|it| EXEMPTIONS.map(|exemption| (it, exemption)))
+        {
+            let script = if program == "nft" {
+                let base = format!(
+                    "type nat hook prerouting priority -100; {} return; {} jump ONE",
+                    exemption[1], named[1]
+                );
+                format!(
+                    "nft 'flush ruleset; table inet t {{ chain ONE {{ dnat IP to SERVER; }}; chain c {{ {base}; }}; }}'"
+                )
+            } else {
+                let rules =
+                    format!("-A PREROUTING {} -j RETURN\n-A PREROUTING {} -j ONE", exemption[0], named[0]);
+                format!(
+                    "echo '*nat\n:ONE -\n{rules}\n-A ONE -j DNAT --to-destination SERVER\nCOMMIT' | {program}-restore --wait"
+                )
+            };
+            let script = [("ROUTER", host), ("SERVER", to), ("CLIENT", from)]
+                .into_iter()
+                .fold(script.replace("IP ", ["ip ", "ip6 "][family]), |script, (name, ip)| {
+                    script.replace(name, &ip.to_string())
+                });
+            router.run(&["sh", "-c", &script]).expect(&script);
+            let taken =
+                probes.into_iter().filter(|(probe, _)| arrives(&client, &server, *probe, host)).map(port);
+            let found =
+                router.enter(|| with_nat_rule(&probes.map(port).into(), &[connections])).expect("entered");
+            assert_eq!(found, taken.collect(), "{script}");
+            total += found.len();
+        }
+        assert!(total > 0, "no rule of {program} has taken a port");
+    }
 }

@@ -48,7 +48,7 @@ pub(super) const USERDATA: u16 = 7;
 const EXPRESSION_NAME: u16 = 1;
 const EXPRESSION_DATA: u16 = 2;
 /// `NFTA_LOOKUP_SET`.
-const LOOKUP_SET: u16 = 1;
+pub(super) const LOOKUP_SET: u16 = 1;
 /// The attribute with the ruleset generation (`NFTA_GEN_ID`).
 const GENERATION: u16 = 1;
 /// The digest length in bytes, enough to detect a change.
@@ -237,15 +237,15 @@ fn sent_elements(additions: &[NfTablesMessage]) -> Elements {
 /// The elements of each set that these rules of our table look up.
 fn installed_elements(rules: &[Attributes]) -> io::Result<Vec<Elements>> {
     let lookups = rules.iter().flat_map(expressions).filter(|(name, _)| name == "lookup");
-    let elements = lookups.map(|(_, lookup)| {
-        let attributes = vec![
-            SetElementList::Table(TABLE.to_owned()),
-            SetElementList::Set(lookup.text(LOOKUP_SET).to_owned()),
-        ];
-        let request = NfTablesMessage::GetSetElement(SetElementMessage { attributes });
-        Ok(canonical::of_elements(&query(FAMILY, request, NLM_F_DUMP)?))
-    });
-    elements.collect()
+    lookups
+        .map(|(_, lookup)| Ok(canonical::of_elements(&set_dump(FAMILY, TABLE, lookup.text(LOOKUP_SET))?)))
+        .collect()
+}
+
+/// The messages that list the elements of a set.
+pub(super) fn set_dump(family: NetfilterProtoFamily, table: &str, set: &str) -> io::Result<Vec<Attributes>> {
+    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    query(family, NfTablesMessage::GetSetElement(SetElementMessage { attributes }), NLM_F_DUMP)
 }
 
 /// What `canonical::of_expressions` returns for a rule once it is installed.

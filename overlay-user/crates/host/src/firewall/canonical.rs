@@ -16,7 +16,7 @@ const RULE_EXPRESSIONS: u16 = 4;
 const NAME: u16 = 1;
 const DATA: u16 = 2;
 /// The elements in a message of a set, and the data of one, which follows its key.
-const ELEMENTS: u16 = 3;
+pub(super) const ELEMENTS: u16 = 3;
 const ELEMENT_DATA: u16 = 2;
 /// The attribute that inverts a lookup. The kernel chooses the name of its set.
 const LOOKUP_FLAGS: u16 = 5;

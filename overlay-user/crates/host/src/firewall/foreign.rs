@@ -7,6 +7,7 @@ mod connections;
 mod extension;
 mod legacy;
 mod nft;
+mod port_set;
 mod walk;
 
 use std::{
@@ -26,10 +27,11 @@ pub(super) use self::{
 };
 use super::{
     Legacy, OtherFirewall,
+    attributes::Attributes,
     batch::{self, ChainId},
     forward_rules::run_program,
     other_firewalls,
-    others::{NAME, is_forward},
+    others::{NAME, is_dnat, is_forward},
 };
 
 #[derive(Clone, Debug, Default)]
@@ -66,7 +68,7 @@ pub(super) enum Test {
     States(u16),
     LocalDestination,
     Family(u8),
-    /// Sets of nftables, whose elements are not read.
+    /// Sets of nftables whose elements are not read. The first has protocols, or ports that could not be listed.
     PortSet,
     DestinationSet,
     /// Any other match, as the kernel encodes it.
@@ -130,9 +132,23 @@ impl Table {
 
     /// The base chains at the hook `forward`, each with its table.
     pub(super) fn forward_chains(is_v4: bool) -> io::Result<Vec<(Self, String)>> {
+        let legacy = ["mangle", "filter"].into_iter().filter_map(|name| legacy::read(name, is_v4));
+        let mut found = Self::base_chains(is_v4, is_forward)?;
+        found.extend(legacy.map(|table| (table, "FORWARD".to_owned())));
+        Ok(found)
+    }
+
+    /// The NAT chains at the hook `prerouting`, each with its table.
+    pub(super) fn dnat_chains(is_v4: bool) -> io::Result<Vec<(Self, String)>> {
+        let mut found = Self::base_chains(is_v4, is_dnat)?;
+        found.extend(legacy::read("nat", is_v4).map(|table| (table, "PREROUTING".to_owned())));
+        Ok(found)
+    }
+
+    fn base_chains(is_v4: bool, is_wanted: fn(&Attributes) -> bool) -> io::Result<Vec<(Self, String)>> {
         let mut found = Vec::new();
         for family in [family(is_v4), NetfilterProtoFamily::Inet] {
-            for chain in batch::chains(family)?.iter().filter(|chain| is_forward(chain)) {
+            for chain in batch::chains(family)?.iter().filter(|chain| is_wanted(chain)) {
                 let mut table = Self::new(chain.text(batch::CHAIN_TABLE), is_v4, Some(family));
                 if batch::has_drop_policy(chain) {
                     table.dropping.insert(chain.text(NAME).to_owned());
@@ -142,8 +158,6 @@ impl Table {
                 }
             }
         }
-        let legacy = ["mangle", "filter"].into_iter().filter_map(|name| legacy::read(name, is_v4));
-        found.extend(legacy.map(|table| (table, "FORWARD".to_owned())));
         Ok(found)
     }
 
@@ -152,7 +166,9 @@ impl Table {
         let read = || {
             let listed =
                 self.family.and_then(|family| ChainId { family, table: &self.name, name }.rules().ok());
-            numbered(name, listed.iter().flatten().map(|rule| nft::parse(rule, self.is_v4)))
+            let ports_of =
+                |set: &str| port_set::ranges(&batch::set_dump(self.family?, &self.name, set).ok()?);
+            numbered(name, listed.iter().flatten().map(|rule| nft::parse(rule, self.is_v4, &ports_of)))
         };
         self.chains.borrow_mut().entry(name.to_owned()).or_insert_with(read).clone()
     }

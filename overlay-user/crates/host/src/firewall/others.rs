@@ -13,7 +13,10 @@ use super::{
 /// Attributes of a chain (`enum nft_chain_attributes`), and the number of its hook.
 pub(super) const NAME: u16 = 3;
 const HOOK: u16 = 4;
+const TYPE: u16 = 7;
 const HOOK_NUMBER: u16 = 1;
+/// `NF_INET_PRE_ROUTING`.
+const PREROUTING: &[u8] = &[0, 0, 0, 0];
 /// `NF_INET_FORWARD`.
 const FORWARD: &[u8] = &[0, 0, 0, 2];
 /// `NF_INET_LOCAL_IN`.
@@ -84,6 +87,12 @@ pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
     }
     found.extend(Legacy::of(is_v4).has_filter().then_some(OtherFirewall::IptablesLegacy));
     found
+}
+
+/// Whether a chain can translate the destination of a packet that arrives.
+pub(super) fn is_dnat(chain: &Attributes) -> bool {
+    chain.text(TYPE) == "nat"
+        && chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(PREROUTING))
 }
 
 pub(super) fn is_forward(chain: &Attributes) -> bool {

@@ -9,8 +9,8 @@ use std::{
 use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
-        ConnectionCounters, Fingerprint, FirewallError, ForwardRules, NoTransit, OtherFirewall, RuleChange,
-        Rules, Table, Translation,
+        ConnectionCounters, Connections, Fingerprint, FirewallError, ForwardRules, NoTransit, OtherFirewall,
+        RuleChange, Rules, Table, Translation,
     },
     forwarding::{Family, Forwarding},
 };
@@ -96,6 +96,14 @@ impl Netfilter for FakeHost {
     }
 
     fn with_server(&self, _: &BTreeSet<NodePort>) -> BTreeSet<NodePort> {
+        BTreeSet::new()
+    }
+
+    fn with_nat_rule(&self, _: &BTreeSet<NodePort>, _: &[Connections<'_>]) -> BTreeSet<NodePort> {
+        BTreeSet::new()
+    }
+
+    fn listening_ports(&self) -> BTreeSet<NodePort> {
         BTreeSet::new()
     }
 

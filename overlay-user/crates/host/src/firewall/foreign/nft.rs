@@ -41,6 +41,12 @@ const XOR: u16 = 5;
 /// The attributes of `lookup`. A verdict map writes to register 0.
 const RESULT_REGISTER: u16 = 3;
 const LOOKUP_FLAGS: u16 = 5;
+/// The attribute of `nat` with its type, and `NFT_NAT_DNAT`.
+const NAT_TYPE: u16 = 1;
+const DNAT: u32 = 1;
+
+/// Returns the ranges of ports in the set with this name.
+type PortsOf<'a> = &'a dyn Fn(&str) -> Option<Vec<[u16; 2]>>;
 
 /// What an expression has loaded into a register.
 #[derive(Clone, Copy)]
@@ -61,7 +67,7 @@ struct Loaded {
     encoded: Vec<u8>,
 }
 
-pub(super) fn parse(attributes: &Attributes, is_v4: bool) -> Rule {
+pub(super) fn parse(attributes: &Attributes, is_v4: bool, ports_of: PortsOf<'_>) -> Rule {
     let mut rule = Rule::default();
     let mut loaded = Loaded::default();
     for (name, data) in batch::expressions(attributes) {
@@ -74,7 +80,9 @@ pub(super) fn parse(attributes: &Attributes, is_v4: bool) -> Rule {
             "immediate" => rule.target = Verdict::of(&data).map_or(rule.target, target),
             "reject" => rule.target = Target::Drop,
             "masq" => rule.target = Target::Snat,
-            "nat" | "redir" | "queue" | "synproxy" => rule.target = Target::Unknown,
+            "redir" => rule.target = Target::Dnat,
+            "nat" if data.number(NAT_TYPE) == Some(DNAT) => rule.target = Target::Dnat,
+            "nat" | "queue" | "synproxy" => rule.target = Target::Unknown,
             "lookup" if data.number(RESULT_REGISTER) == Some(0) => rule.target = Target::Unknown,
             "meta" | "ct" | "payload" => {
                 // Several loads in a row form a concatenation.
@@ -88,7 +96,7 @@ pub(super) fn parse(attributes: &Attributes, is_v4: bool) -> Rule {
             }
             _ => {
                 loaded.record(&name, &data);
-                let known = loaded.condition(&name, &data, is_v4);
+                let known = loaded.condition(&name, &data, is_v4, ports_of);
                 if known.is_none() {
                     loaded.field = None;
                 }
@@ -131,13 +139,22 @@ impl Loaded {
         self.encoded.extend(name.as_bytes().iter().chain(data.up_to(u16::MAX).flat_map(|(_, value)| value)));
     }
 
-    fn condition(&self, name: &str, data: &Attributes, is_v4: bool) -> Option<Condition> {
+    fn condition(
+        &self,
+        name: &str,
+        data: &Attributes,
+        is_v4: bool,
+        ports_of: PortsOf<'_>,
+    ) -> Option<Condition> {
         let operand = value(data, OPERAND);
         let operator = data.number(OPERATOR)?;
         let port = |kind| value(data, kind).try_into().ok().map(u16::from_be_bytes);
         let ports = |range, is_negated| Test::Ports(vec![range]).negated_if(is_negated);
         let is_excluding = data.number(LOOKUP_FLAGS) == Some(1);
         Some(match (name, self.field?, &self.mask) {
+            ("lookup", Field::Port, None) if let Some(ranges) = ports_of(data.text(batch::LOOKUP_SET)) => {
+                Test::Ports(ranges).negated_if(is_excluding)
+            }
             ("lookup", Field::Port | Field::Protocol, _) => Test::PortSet.negated_if(is_excluding),
             ("lookup", Field::Destination, _) => Test::DestinationSet.negated_if(is_excluding),
             ("range", Field::Port, None) => ports([port(OPERAND)?, port(RANGE_END)?], operator == NOT_EQUAL),

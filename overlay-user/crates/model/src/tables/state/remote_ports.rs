@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
+    net::IpAddr,
 };
 
 use ipnet::IpNet;
@@ -68,6 +69,12 @@ impl State {
             self.update_service_networks();
         }
         is_changed
+    }
+
+    /// The addresses of this host at which its containers reach the remote ports.
+    #[doc(hidden)]
+    pub fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.underlay().into_iter().flat_map(host_addresses)
     }
 
     /// Each remote port, with the endpoint that serves it.
