@@ -133,8 +133,14 @@ fn own_server(site: &ComposeLab) -> Result<()> {
 
 /// A server behind a NAT rule has no socket on the port. It keeps the clients that its rule selects, as on a bridge.
 fn own_nat_rule(site: &ComposeLab) -> Result<()> {
+    // A network with only `egress` has no access to the host, so the rule leads to the other host.
+    let target = format!("-j DNAT --to-destination {}:7090", site.engine(1)?.address);
+    // Such a network also needs the administrator's accept rules.
+    let accept = |action: &str| {
+        let rule = |side| format!("iptables {action} DOCKER-USER {side} ov-+ -j ACCEPT");
+        site.sh(0, &["-i", "-o"].map(rule).join("; "))
+    };
     let rule = |action: &str, clients: &str| {
-        let target = "-j DNAT --to-destination 172.17.0.1:7090";
         site.sh(0, &format!("iptables -t nat {action} PREROUTING {clients} -p tcp --dport 7080 {target}"))
     };
     let only_egress =
@@ -142,8 +148,8 @@ fn own_nat_rule(site: &ComposeLab) -> Result<()> {
     for file in
         [FILE.replace("DRIVERS", "{}"), FILE.to_owned(), FILE.replace("default: DRIVERS", &only_egress)]
     {
-        site.sh(0, "docker run -d --name own -h own -p 7090:80 nginx")?;
-        rule("-I", "-i eth0")?;
+        site.sh(1, "docker run -d --name own -h own -p 7090:80 nginx")?;
+        accept("-I").and_then(|_| rule("-I", "-i eth0"))?;
         if file.contains("DRIVERS") {
             up(site, &file)?;
         } else {
@@ -151,7 +157,7 @@ fn own_nat_rule(site: &ComposeLab) -> Result<()> {
             site.sh(0, "docker compose up -d")?;
         }
         let pages = gets(site, "api ").and_then(|()| rule("-I", "")).and_then(|_| gets(site, "own "));
-        pages.and(rule("-D", "-i eth0")).and(rule("-D", "")).context(file)?;
+        pages.and(accept("-D")).and(rule("-D", "-i eth0")).and(rule("-D", "")).context(file)?;
         site.clear()?;
     }
     Ok(())
