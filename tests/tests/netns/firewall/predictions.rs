@@ -98,9 +98,12 @@ fn lab(test: &str) -> [Netns; 3] {
     [client, router, server]
 }
 
-fn arrives(client: &Netns, server: &Netns, probe: Probe, to: IpAddr) -> bool {
-    let (outcome, _) =
-        client.enter(|| probe.send_from(0, to, Duration::from_millis(5))).expect("entered").expect("sent");
+/// A `source_port` of 0 lets the kernel choose the port.
+fn arrives(client: &Netns, server: &Netns, probe: Probe, source_port: u16, to: IpAddr) -> bool {
+    let (outcome, _) = client
+        .enter(|| probe.send_from(source_port, to, Duration::from_millis(5)))
+        .expect("entered")
+        .expect("sent");
     assert_ne!(outcome, Outcome::NoRoute);
     !server.run(&["nft", "reset counter inet seen probes"]).expect("read").contains("packets 0 ")
 }
@@ -140,7 +143,7 @@ fn the_reader_predicts_the_fate_of_a_packet_or_admits_that_it_cannot() {
                 packet.port = probe.port().map(|port| (probe.protocol_number(), port));
                 match (
                     router.enter(|| forwarding_fate(&packet)).expect("entered").expect("read"),
-                    arrives(&client, &server, probe, to),
+                    arrives(&client, &server, probe, 0, to),
                 ) {
                     (Fate::Accepted, true) => accepted += 1,
                     (Fate::Dropped, false) => dropped += 1,
@@ -183,9 +186,9 @@ fn the_reader_finds_the_ports_that_a_nat_rule_takes() {
         connections.destination = host.into();
         connections.input = Some("in0");
         let mut total = 0;
-        for (named, exemption) in
-            NAMED_PORTS.iter().flat_map(|it| EXEMPTIONS.map(|exemption| (it, exemption)))
-        {
+        let rule_sets = NAMED_PORTS.iter().flat_map(|it| EXEMPTIONS.map(|exemption| (it, exemption)));
+        // Conntrack keeps the translation of a source port, so each rule set has its own port.
+        for ((named, exemption), source_port) in rule_sets.zip(20_000..) {
             let script = if program == "nft" {
                 let base = format!(
                     "type nat hook prerouting priority -100; {} return; {} jump ONE",
@@ -207,8 +210,10 @@ fn the_reader_finds_the_ports_that_a_nat_rule_takes() {
                     script.replace(name, &ip.to_string())
                 });
             router.run(&["sh", "-c", &script]).expect(&script);
-            let taken =
-                probes.into_iter().filter(|(probe, _)| arrives(&client, &server, *probe, host)).map(port);
+            let taken = probes
+                .into_iter()
+                .filter(|(probe, _)| arrives(&client, &server, *probe, source_port, host))
+                .map(port);
             let found =
                 router.enter(|| with_nat_rule(&probes.map(port).into(), &[connections])).expect("entered");
             assert_eq!(found, taken.collect(), "{script}");
