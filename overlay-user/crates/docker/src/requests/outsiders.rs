@@ -18,7 +18,7 @@ impl Reviewed<'_> {
         let is_candidate = |container: &&Arc<Container>| {
             self.scope == Scope::Cluster
                 && container.networks.values().any(|name| name != "host" && name != "none")
-                && !container.networks.keys().any(|id| self.stored.endpoints.contains_key(id))
+                && !self.is_insider(container)
                 && container.dependencies().any(|service| is_elsewhere(self.view, container, service))
         };
         let candidates: Vec<_> = self.view.running.iter().filter(is_candidate).cloned().collect();
@@ -27,6 +27,14 @@ impl Reviewed<'_> {
         }
         let read = move || with_fix(candidates.iter().filter_map(|it| message(it)), table::OUTSIDER);
         spawn_blocking(read).await.unwrap_or_default()
+    }
+
+    /// The engine deletes a container's endpoints before it stops listing the container, so the networks' names count too.
+    fn is_insider(&self, container: &Container) -> bool {
+        container.networks.iter().any(|(endpoint, network)| {
+            self.stored.endpoints.contains_key(endpoint)
+                || self.networks().any(|(spec, _)| spec.name == *network)
+        })
     }
 }
 

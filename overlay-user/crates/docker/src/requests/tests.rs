@@ -1,10 +1,12 @@
 //! Tests the reports, and compares the table with the manual.
 
+use std::{fs, sync::Arc};
+
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{table::COMPOSE, *};
-use crate::engine::DaemonConfig;
+use crate::engine::{Container, DaemonConfig};
 
 /// The codes for a network with one option, which this version or an earlier one has created.
 fn codes(key: &str, value: &str, is_new: bool, scope: Scope) -> Vec<ProblemCode> {
@@ -51,6 +53,33 @@ fn only_an_option_of_dockers_that_changes_something_is_reported() {
     }
     assert_eq!(codes("com.docker.network.bridge.future", "1"), [ProblemCode::OptionIgnored]);
     assert_eq!([codes("org.example.owner", "1"), codes(ICC, "True")], [[]; 2]);
+}
+
+#[tokio::test]
+async fn a_container_whose_endpoint_is_already_deleted_is_no_outsider() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let text = "{ services: { web: {}, db: { scale: 0 } }, networks: { default: { driver: overlay-ebpf } } }";
+    fs::write(&file, text).expect("written");
+    let path = file.path().to_string_lossy();
+    let labels =
+        [("project", "shop"), ("service", "web"), ("depends_on", "db"), ("project.config_files", &path)]
+            .map(|(key, value)| (format!("com.docker.compose.{key}"), value.to_owned()));
+    let stored = &Content { networks: [("n1".to_owned(), Network::default())].into(), ..Content::default() };
+    for (network, notes) in [("bridge", 1), ("shop_default", 0)] {
+        let networks = [("e1".to_owned(), network.to_owned())].into();
+        let container = Container { networks, all_labels: labels.clone().into(), ..Container::default() };
+        let spec = NetworkSpec { name: "shop_default".to_owned(), ..NetworkSpec::default() };
+        let view = &HostView {
+            listed: Instant::now(),
+            networks: [("n1".to_owned(), spec)].into(),
+            containers: [].into(),
+            running: vec![Arc::new(container)],
+            daemon: DaemonConfig::default(),
+        };
+        let (scope, spoofing) = (Scope::Cluster, &[].into());
+        let reviewed = Reviewed { view, stored, ours: &[], scope, spoofing, failed_lookups: [].into() };
+        assert_eq!(reviewed.outsiders().await.len(), notes, "{network}");
+    }
 }
 
 #[test]
