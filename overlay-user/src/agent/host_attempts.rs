@@ -46,13 +46,19 @@ pub(super) struct HostAttempts {
 
 impl HostAttempts {
     pub(super) fn sync(&mut self, state: &State, sources: &GatewaySources, kernel: &dyn Netfilter) {
+        let remote_ports = state.remote_servers();
         let desired = Watched {
             addresses: unreachable(state, sources),
             bridges: state.underlay().map_or_default(|underlay| underlay.container_bridges.clone()),
-            ports: state.remote_servers().into_keys().take(MAX_PORTS).collect(),
+            ports: remote_ports.keys().copied().take(MAX_PORTS).collect(),
         };
         if desired == self.watched {
             return;
+        }
+        if let Some(first) =
+            remote_ports.keys().nth(MAX_PORTS).filter(|_| desired.ports != self.watched.ports)
+        {
+            tracing::warn!(%first, "status watches the host's connections to only {MAX_PORTS} ports of other hosts");
         }
         // The old table's counts would be lost.
         self.tried_networks();

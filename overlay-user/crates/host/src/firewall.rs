@@ -34,6 +34,7 @@ mod forward_rules;
 mod forward_stats;
 mod gateway_source;
 mod index;
+mod ipvs;
 mod legacy;
 mod marks;
 mod mesh;
@@ -80,7 +81,7 @@ pub use self::{
     reply_sources::install_reply_sources,
     selective::{Fate, forwarding_fate},
     standby::Standby,
-    taken_ports::with_nat_rule,
+    taken_ports::{TakenPorts, taken_ports},
     transit::{NoTransit, sync_transit_rules},
     unmasqueraded::{MASQUERADE_COMMAND, Unmasqueraded},
     watch::RulesetWatch,

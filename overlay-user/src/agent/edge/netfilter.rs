@@ -11,7 +11,7 @@ use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
         self, ConnectionCounters, Connections, Fingerprint, FirewallError, FirewallPrograms, NoTransit,
-        OtherFirewall, RuleChange, Rules, Standby, Table, Translation,
+        OtherFirewall, RuleChange, Rules, Standby, Table, TakenPorts, Translation,
     },
     forwarding::{Family, Forwarding},
     host_ports,
@@ -43,11 +43,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
     fn reserve(&self) -> Reserve;
     fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort>;
-    fn with_nat_rule(
-        &self,
-        ports: &BTreeSet<NodePort>,
-        connections: &[Connections<'_>],
-    ) -> BTreeSet<NodePort>;
+    fn taken_ports(&self, ports: &BTreeSet<NodePort>, connections: &[Connections<'_>]) -> TakenPorts;
     fn listening_ports(&self) -> BTreeSet<NodePort>;
 
     // Sysctls.
@@ -128,12 +124,8 @@ impl Netfilter for Nftables {
         host_ports::with_server(ports)
     }
 
-    fn with_nat_rule(
-        &self,
-        ports: &BTreeSet<NodePort>,
-        connections: &[Connections<'_>],
-    ) -> BTreeSet<NodePort> {
-        firewall::with_nat_rule(ports, connections)
+    fn taken_ports(&self, ports: &BTreeSet<NodePort>, connections: &[Connections<'_>]) -> TakenPorts {
+        firewall::taken_ports(ports, connections)
     }
 
     fn listening_ports(&self) -> BTreeSet<NodePort> {

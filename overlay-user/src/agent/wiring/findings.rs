@@ -58,7 +58,7 @@ impl Agent {
         let ports =
             self.label_ports.iter().cloned().chain(self.unannounced_ports()).chain(self.ports_without_ipv6());
         let services: Vec<_> = ports
-            .chain(self.remote_ports.note())
+            .chain(self.remote_ports.notes())
             .chain(self.host_attempts.notes(state, &*self.firewall.kernel))
             .chain(self.gateway_bridge.port_notes(state))
             .chain(unrouted_note(state, &self.dns.sandboxes.all(), &self.host_routes))

@@ -39,6 +39,7 @@ fn a_container_reaches_the_ports_of_its_project_at_its_own_host() -> Result<()> 
             ("closed_host", closed_host),
             ("own_server", own_server),
             ("own_nat_rule", own_nat_rule),
+            ("narrow_nat_rule", narrow_nat_rule),
             ("no_further_access", no_further_access),
             ("shared_network", shared_network),
             ("unreachable_clients", unreachable_clients),
@@ -161,6 +162,29 @@ fn own_nat_rule(site: &ComposeLab) -> Result<()> {
         site.clear()?;
     }
     Ok(())
+}
+
+/// A rule for one address leaves the other addresses to the project. A rule that overlay cannot evaluate gets a note.
+fn narrow_nat_rule(site: &ComposeLab) -> Result<()> {
+    let public = site.engine(0)?.address;
+    let load = |rule: &str| {
+        let base = "type nat hook prerouting priority dstnat";
+        let chains = format!(
+            "chain own {{ meta l4proto tcp dnat to 172.17.0.1:7090; }}; chain c {{ {base}; {rule}; }}"
+        );
+        site.sh(0, &format!("nft 'table ip own; delete table ip own; table ip own {{ {chains}; }}'"))
+    };
+    site.sh(0, "docker run -d --name own -h own -p 7090:80 nginx")?;
+    load(&format!("ip daddr {public} tcp dport 7080 jump own"))?;
+    let check = || {
+        up(site, FILE)?;
+        site.prints(0, &fetch("shop-web-1", &format!("{public}:7080")), "own ")?;
+        gets(site, "api ")?;
+        has_no_notes(site)?;
+        load(&format!("ip daddr . tcp dport vmap {{ {public} . 7080 : jump own }}"))?;
+        site.reports(0, "cannot tell which containers a NAT rule of this host applies to at port")
+    };
+    check().and(site.sh(0, "nft delete table ip own").map(drop))
 }
 
 /// Policies see both containers, and the port stays closed to all other clients of the first host.

@@ -1,9 +1,10 @@
 //! Compares the reader of other firewalls with the kernel, on generated rule sets.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
+use ipnet::IpNet;
 use overlay_host::{
-    firewall::{Connections, Fate, forwarding_fate, with_nat_rule},
+    firewall::{Connections, Fate, forwarding_fate, taken_ports},
     traffic::{Outcome, Probe},
 };
 use overlay_lab::{Netns, add_address, figure, wait_for};
@@ -215,10 +216,40 @@ fn the_reader_finds_the_ports_that_a_nat_rule_takes() {
                 .filter(|(probe, _)| arrives(&client, &server, *probe, source_port, host))
                 .map(port);
             let found =
-                router.enter(|| with_nat_rule(&probes.map(port).into(), &[connections])).expect("entered");
-            assert_eq!(found, taken.collect(), "{script}");
-            total += found.len();
+                router.enter(|| taken_ports(&probes.map(port).into(), &[connections])).expect("entered");
+            assert_eq!(found.taken, taken.map(|at| (at, from.into(), host)).collect(), "{script}");
+            assert!(found.uncertain.is_empty(), "{script}");
+            total += found.taken.len();
         }
         assert!(total > 0, "no rule of {program} has taken a port");
+    }
+}
+
+/// Each rule takes port 80 for the client, in a way that the reader does not evaluate for the client's whole subnet.
+#[test]
+fn the_reader_admits_a_nat_rule_that_it_cannot_evaluate() {
+    let [client, router, server] = lab("uncertain");
+    let [from, host, to] =
+        [(BLUE, PEER), (BLUE, HOST), (OUTSIDE, PEER)].map(|(net, it)| addresses(net, it)[0]);
+    let mut connections = Connections::of(IpNet::new_assert(from, 24).trunc());
+    connections.destination = host.into();
+    connections.input = Some("in0");
+    let ports = BTreeSet::from([NodePort { port: 80, protocol: Protocol::Tcp }]);
+    let rules = [
+        "tcp dport vmap { 80 : jump ONE }".to_owned(),
+        format!("ip daddr . tcp dport {{ {host} . 80, {host} . 81 }} jump ONE"),
+        format!("dnat to ip daddr . tcp dport map {{ {host} . 80 : {to} }}"),
+        format!("ip saddr {from} tcp dport 80 jump ONE"),
+        format!("ip saddr {host} return; tcp dport 80 jump ONE"),
+        "meta mark 0 tcp dport 80 jump ONE".to_owned(),
+    ];
+    for (rule, source_port) in rules.iter().zip(20_000..) {
+        let chains = format!(
+            "chain ONE {{ dnat to {to}; }}; chain c {{ type nat hook prerouting priority -100; {rule}; }}"
+        );
+        router.run(&["nft", &format!("flush ruleset; table ip t {{ {chains}; }}")]).expect(rule);
+        assert!(arrives(&client, &server, Probe::Tcp(80), source_port, host), "{rule}");
+        let found = router.enter(|| taken_ports(&ports, &[connections])).expect("entered");
+        assert_eq!(found.uncertain, ports, "{rule}");
     }
 }

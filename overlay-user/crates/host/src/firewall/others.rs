@@ -45,7 +45,7 @@ pub fn drops_input() -> BTreeSet<String> {
     for family in [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6, NetfilterProtoFamily::Inet] {
         for chain in batch::chains(family).unwrap_or_default() {
             let (table, name) = (chain.text(batch::CHAIN_TABLE), chain.text(NAME));
-            let is_input = chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(INPUT));
+            let is_input = has_hook(&chain, INPUT);
             let has_rules = || ChainId { family, table, name }.rules().is_ok_and(|rules| !rules.is_empty());
             if is_input && !table.starts_with("overlay") && (batch::has_drop_policy(&chain) || has_rules()) {
                 found.insert(format!("{table} {name}"));
@@ -91,10 +91,13 @@ pub fn other_firewalls(is_v4: bool) -> BTreeSet<OtherFirewall> {
 
 /// Whether a chain can translate the destination of a packet that arrives.
 pub(super) fn is_dnat(chain: &Attributes) -> bool {
-    chain.text(TYPE) == "nat"
-        && chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(PREROUTING))
+    chain.text(TYPE) == "nat" && has_hook(chain, PREROUTING)
 }
 
 pub(super) fn is_forward(chain: &Attributes) -> bool {
-    chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(FORWARD))
+    has_hook(chain, FORWARD)
+}
+
+fn has_hook(chain: &Attributes, number: &[u8]) -> bool {
+    chain.nested(HOOK).is_some_and(|hook| hook.get(HOOK_NUMBER) == Some(number))
 }

@@ -89,7 +89,8 @@ impl Translation {
     }
 
     /// Whether the rule applies to an address of the host.
-    pub(crate) fn is_open_at(&self, ip: IpAddr) -> bool {
+    #[doc(hidden)]
+    pub fn is_open_at(&self, ip: IpAddr) -> bool {
         ip.is_ipv4() == self.to.is_ipv4() && self.address.is_none_or(|only| only == ip)
     }
 }

@@ -10,7 +10,7 @@ use overlay_common::DropReason;
 use overlay_host::{
     firewall::{
         ConnectionCounters, Connections, Fingerprint, FirewallError, ForwardRules, NoTransit, OtherFirewall,
-        RuleChange, Rules, Table, Translation,
+        RuleChange, Rules, Table, TakenPorts, Translation,
     },
     forwarding::{Family, Forwarding},
 };
@@ -99,8 +99,8 @@ impl Netfilter for FakeHost {
         BTreeSet::new()
     }
 
-    fn with_nat_rule(&self, _: &BTreeSet<NodePort>, _: &[Connections<'_>]) -> BTreeSet<NodePort> {
-        BTreeSet::new()
+    fn taken_ports(&self, _: &BTreeSet<NodePort>, _: &[Connections<'_>]) -> TakenPorts {
+        TakenPorts::default()
     }
 
     fn listening_ports(&self) -> BTreeSet<NodePort> {

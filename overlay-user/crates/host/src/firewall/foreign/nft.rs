@@ -41,6 +41,11 @@ const XOR: u16 = 5;
 /// The attributes of `lookup`. A verdict map writes to register 0.
 const RESULT_REGISTER: u16 = 3;
 const LOOKUP_FLAGS: u16 = 5;
+/// The result `NFT_FIB_RESULT_ADDRTYPE` of `fib`, the attribute with its flags, `NFTA_FIB_F_DADDR`, and `RTN_LOCAL`.
+const FIB_ADDRESS_TYPE: u32 = 3;
+const FIB_FLAGS: u16 = 3;
+const FIB_DESTINATION: u32 = 2;
+const LOCAL: [u8; 4] = 2_u32.to_ne_bytes();
 /// The attribute of `nat` with its type, and `NFT_NAT_DNAT`.
 const NAT_TYPE: u16 = 1;
 const DNAT: u32 = 1;
@@ -53,6 +58,7 @@ type PortsOf<'a> = &'a dyn Fn(&str) -> Option<Vec<[u16; 2]>>;
 enum Field {
     Source,
     Destination,
+    DestinationType,
     Protocol,
     Port,
     State,
@@ -84,7 +90,7 @@ pub(super) fn parse(attributes: &Attributes, is_v4: bool, ports_of: PortsOf<'_>)
             "nat" if data.number(NAT_TYPE) == Some(DNAT) => rule.target = Target::Dnat,
             "nat" | "queue" | "synproxy" => rule.target = Target::Unknown,
             "lookup" if data.number(RESULT_REGISTER) == Some(0) => rule.target = Target::Unknown,
-            "meta" | "ct" | "payload" => {
+            "meta" | "ct" | "payload" | "fib" => {
                 // Several loads in a row form a concatenation.
                 loaded.field = if loaded.encoded.is_empty() { field(&name, &data, is_v4) } else { None };
                 loaded.mask = None;
@@ -123,6 +129,9 @@ fn field(name: &str, data: &Attributes, is_v4: bool) -> Option<Field> {
         ("meta", META_L4PROTO) => Field::Protocol,
         ("meta", key) => Field::Meta(key),
         ("ct", CT_STATE) => Field::State,
+        ("fib", FIB_ADDRESS_TYPE) if data.number(FIB_FLAGS) == Some(FIB_DESTINATION) => {
+            Field::DestinationType
+        }
         ("payload", _) => match (data.number(BASE)?, data.number(OFFSET)?, is_v4) {
             (NETWORK, 9, true) | (NETWORK, 6, false) => Field::Protocol,
             (NETWORK, 12, true) | (NETWORK, 8, false) => Field::Source,
@@ -182,6 +191,7 @@ impl Loaded {
             (Field::Destination, _) => Test::Destination(prefix()?),
             _ if self.mask.is_some() => return None,
             (Field::State, _) => states(operand)?,
+            (Field::DestinationType, _) if operand == LOCAL => Test::LocalDestination,
             (Field::Protocol, [number]) => Test::Protocol(*number),
             (Field::Meta(META_NFPROTO), [number]) => Test::Family(*number),
             (Field::Meta(META_IIFNAME), _) => Test::Input(pattern()),

@@ -14,7 +14,7 @@ const KEY: u16 = 1;
 const FLAGS: u16 = 3;
 const INTERVAL_END: u32 = 1;
 
-/// The ranges of ports in a dump of the set. `None` if a key is no port.
+/// The ranges of ports in a dump of the set. `None` if a key is no port, or the dump is ambiguous.
 pub(super) fn ranges(dump: &[Attributes]) -> Option<Vec<[u16; 2]>> {
     let lists = dump.iter().filter_map(|message| message.get(ELEMENTS));
     let (mut starts, mut ends) = (Vec::new(), BTreeSet::new());
@@ -26,6 +26,10 @@ pub(super) fn ranges(dump: &[Attributes]) -> Option<Vec<[u16; 2]>> {
         } else {
             starts.push(port);
         }
+    }
+    // The interval of all ports has no end element, so it looks like the port 0.
+    if ends.is_empty() && starts == [0] {
+        return None;
     }
     // An interval ends before the next end element. A set without intervals has no such elements.
     let last = |first: u16| match ends.range((Excluded(first), Unbounded)).next() {
