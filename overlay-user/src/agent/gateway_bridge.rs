@@ -15,7 +15,7 @@ use std::{
 use ipnet::Ipv4Net;
 use overlay_dns::Sandbox;
 use overlay_host::{
-    firewall::{BridgedGateway, BridgedPaths, BridgedPorts, GATEWAY_BRIDGE, Unmasqueraded},
+    firewall::{BridgedGateway, BridgedMulticast, BridgedPaths, BridgedPorts, GATEWAY_BRIDGE, Unmasqueraded},
     netns,
 };
 use overlay_model::{
@@ -42,6 +42,8 @@ struct Container {
     installed: Option<BridgedPaths>,
     forwarded: Unmasqueraded,
     unmasqueraded: WatchedCounter,
+    multicast: BridgedMulticast,
+    lost_multicast: WatchedCounter,
 }
 
 #[derive(Default)]
@@ -107,7 +109,7 @@ impl GatewayBridge {
     ) -> anyhow::Result<()> {
         let container = self.containers.entry(path.to_owned()).or_default();
         if let (None, Some(endpoint)) = (&container, endpoints(sandbox).next()) {
-            *container = Some(Container::open(endpoint, path, bridge.addr()).await?);
+            *container = Some(Container::open(endpoint, path, bridge).await?);
         }
         let Some(container) = container else { return Ok(()) };
         // A failure is not repeated. `status` then notes the packets that the gateway refuses.
@@ -157,6 +159,19 @@ impl GatewayBridge {
         names.into_iter().map(note).collect()
     }
 
+    /// A socket joins a group on the interface that has the route at that moment, and Docker adds the bridge's default route just
+    /// before the container starts. So a route from the agent would come too late.
+    pub(super) fn multicast_notes(&mut self, state: &State) -> impl Iterator<Item = Problem> + use<> {
+        let names = self.names(state, |it| Some((it.multicast.count().ok()?, &mut it.lost_multicast)));
+        names.into_iter().map(|name| {
+            let message = format!(
+                "container {name} uses multicast on {GATEWAY_BRIDGE}, where it reaches no other container: its default route does not use eth0"
+            );
+            let fix = "if containers must find each other by multicast, create their network again with `driver_opts: { publish: \"true\" }`";
+            Problem::new(ProblemCode::OptionIgnored, message).with_fix(fix)
+        })
+    }
+
     /// The quoted names of the containers whose counter has risen recently.
     fn names(
         &mut self,
@@ -175,7 +190,7 @@ impl GatewayBridge {
 }
 
 impl Container {
-    async fn open(endpoint: EndpointId, path: &Path, gateway: Ipv4Addr) -> anyhow::Result<Self> {
+    async fn open(endpoint: EndpointId, path: &Path, bridge: Ipv4Net) -> anyhow::Result<Self> {
         let socket = netns::netfilter_via_helper(path).await?;
         let from_zero = || {
             let mut counter = WatchedCounter::default();
@@ -188,7 +203,9 @@ impl Container {
             unanswered_queries: from_zero(),
             gateway: BridgedGateway::open(socket.try_clone()?),
             installed: None,
-            forwarded: Unmasqueraded::install(socket, gateway)?,
+            multicast: BridgedMulticast::install(socket.try_clone()?, bridge)?,
+            lost_multicast: from_zero(),
+            forwarded: Unmasqueraded::install(socket, bridge.addr())?,
             unmasqueraded: from_zero(),
         })
     }

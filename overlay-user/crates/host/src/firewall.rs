@@ -16,6 +16,7 @@ mod attempts;
 mod attributes;
 mod batch;
 mod bridged_gateway;
+mod bridged_multicast;
 mod bridged_ports;
 mod canonical;
 mod chains;
@@ -61,6 +62,7 @@ pub(crate) use self::dns_redirect::redirect_queries;
 pub use self::{
     attempts::Attempts,
     bridged_gateway::{BridgedGateway, BridgedPaths},
+    bridged_multicast::BridgedMulticast,
     bridged_ports::BridgedPorts,
     conntrack::{
         masqueraded::Rerouting,

@@ -47,6 +47,7 @@ impl Agent {
         self.check_docker_drops();
 
         let state = &self.state;
+        let multicast = self.gateway_bridge.multicast_notes(state);
         let down = &self.health.down_nodes;
         let down = (!down.is_empty()).then(|| format!("these nodes are down: {}", list(down)));
         let paths = self
@@ -58,6 +59,7 @@ impl Agent {
         let ports =
             self.label_ports.iter().cloned().chain(self.unannounced_ports()).chain(self.ports_without_ipv6());
         let services: Vec<_> = ports
+            .chain(multicast)
             .chain(self.remote_ports.notes())
             .chain(self.host_attempts.notes(state, &*self.firewall.kernel))
             .chain(self.gateway_bridge.port_notes(state))

@@ -5,7 +5,7 @@ mod addresses;
 mod autoconf;
 pub(super) mod dns_redirect;
 mod error;
-pub(super) mod gateway_routes;
+pub(crate) mod gateway_routes;
 pub(super) mod host_end;
 pub(super) mod host_replies;
 mod interface;

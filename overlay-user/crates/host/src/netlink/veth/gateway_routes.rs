@@ -40,7 +40,7 @@ const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 /// `RT_TABLE_DEFAULT`, which IPv4 looks up only if the main table has no route.
 const DEFAULT_TABLE: u32 = 253;
 /// IPv6 needs no such route: the kernel adds one for each interface.
-const MULTICAST: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4));
+pub(crate) const MULTICAST: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4));
 
 /// What a container reaches through an interface, beyond the subnets of its addresses.
 #[derive(Clone, Debug)]
