@@ -36,6 +36,7 @@ fn two_lines_make_a_project_span_hosts() -> Result<()> {
             ("placement", placement),
             ("replicas", replicas),
             ("reverse_names", reverse_names),
+            ("internal_elsewhere", internal_elsewhere),
             ("removal", removal),
             ("outages", outages),
         ],
@@ -321,4 +322,18 @@ fn outages(site: &ComposeLab) -> Result<()> {
     let sockets = format!("$(ls -l /proc/$({SERVER})/fd | grep -c socket:)");
     let before = site.sh(0, &format!("echo {sockets}; docker rm -f shop-web-1 > /dev/null"))?;
     site.prints(0, &format!("echo closed $(({} - {sockets}))", before.trim()), "closed 5")
+}
+
+/// The refusal names the flag that the second host lacks.
+fn internal_elsewhere(site: &ComposeLab) -> Result<()> {
+    let start = |flags: &str| format!("{CREATE} {flags} closed && docker run -d --network closed nginx");
+    site.sh(0, &start("--internal"))?;
+    site.prints(1, "overlay network list", "closed")?;
+    let printed = site.sh(1, &format!("! {{ {}; }} 2>&1", start("")))?;
+    ensure!(printed.contains("again with --internal"), "Docker prints {printed:?}");
+    site.sh(
+        1,
+        &format!("docker ps -aq | xargs -r docker rm; docker network rm closed; {}", start("--internal")),
+    )
+    .map(drop)
 }

@@ -108,11 +108,17 @@ impl<A: AgentApi> Driver<A> {
                 }
             }
         }
-        if options.publish && existing.is_some_and(|existing| !existing.publish) {
-            return Err(DriverError::Refused(format!(
-                "the cluster has a network {} without published ports; choose another name, or join it with --ipam-opt network={name}",
-                quoted(&name)
-            )));
+        if let Some(existing) = existing.filter(|existing| options.publish && !existing.publish) {
+            let quoted = quoted(&name);
+            return Err(DriverError::Refused(if existing.internal {
+                format!(
+                    "the cluster's network {quoted} is internal; create the Docker network again with --internal, or choose another name"
+                )
+            } else {
+                format!(
+                    "the cluster has a network {quoted} without published ports; choose another name, or join it with --ipam-opt network={name}"
+                )
+            }));
         }
         let mut create = with_options(&name, &options, subnets, gateways);
         create.endpoint_routes = false;
