@@ -43,9 +43,11 @@ pub const SHORT_QUOTE_V4: usize = 20 + HEADER;
 pub const SHORT_QUOTE_V6: usize = 40 + HEADER;
 
 /// Destination unreachable, fragmentation needed.
-const FRAGMENTATION_NEEDED: [u8; 2] = [3, 4];
+#[doc(hidden)]
+pub const FRAGMENTATION_NEEDED: [u8; 2] = [3, 4];
 /// Packet too big.
-const PACKET_TOO_BIG: [u8; 2] = [2, 0];
+#[doc(hidden)]
+pub const PACKET_TOO_BIG: [u8; 2] = [2, 0];
 
 /// An ICMP error to send. It is no enum, because the verifier rejects copies of a variant's undefined payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ mod bridged_ports;
 mod host_source;
 mod hosts_file;
 mod ipv6_clients;
+mod large_datagrams;
 mod manual;
 mod notes;
 mod outages;

@@ -10,6 +10,7 @@ use crate::agent::health::{Health, WatchedCounter};
 /// How long each kind is reported.
 const LOOPBACK_TIME: Duration = Duration::from_mins(5);
 const FOREIGN_SOURCE_TIME: Duration = Duration::from_mins(5);
+const TOO_LARGE_TIME: Duration = Duration::from_mins(5);
 const HOST_BACKEND_TIME: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
@@ -18,6 +19,7 @@ pub(super) struct MissedMonitor {
     at_ipv6_loopback: WatchedCounter,
     to_host_backends: WatchedCounter,
     with_foreign_source: WatchedCounter,
+    too_large: WatchedCounter,
 }
 
 impl MissedMonitor {
@@ -38,6 +40,10 @@ impl MissedMonitor {
         let is_recent =
             self.with_foreign_source.observe(missed.with_foreign_source, now, FOREIGN_SOURCE_TIME);
         health.update(ExtendedCode::NotMasqueraded, is_recent.then(foreign_source_note));
+        let is_recent = self.too_large.observe(missed.too_large, now, TOO_LARGE_TIME);
+        let message = "this host has refused a UDP datagram for a published port, because the datagram exceeds the network's MTU and must not be fragmented";
+        let code = ExtendedCode::DatagramTooLarge;
+        health.update(code, is_recent.then(|| Finding::new(code, message)));
     }
 }
 

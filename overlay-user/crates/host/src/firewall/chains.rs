@@ -109,6 +109,7 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         (has_mesh, chain("mesh-output", base("nat", LocalOut, EARLY_DNAT_PRIORITY), nat::mesh_output(&mesh))),
         (ports, chain("prerouting", base("nat", PreRouting, DNAT_PRIORITY), nat::prerouting(rules))),
         (ports, chain("output", base("nat", LocalOut, DNAT_PRIORITY), nat::output(rules))),
+        unless_empty(chain("too-large", base("filter", LocalOut, 0), missed::count_too_large(rules))),
         (filters_input, chain(INPUT, base("filter", LocalIn, 0), input)),
         unless_empty(chain("hairpin", base("nat", LocalIn, SNAT_PRIORITY), nat::hairpin(interfaces))),
         (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(rules))),

@@ -6,6 +6,8 @@ use std::{
 };
 
 use ipnet::IpNet;
+use overlay_common::{header::protocol, icmp};
+use overlay_model::cluster::Protocol;
 
 use super::{
     Interface, Rules, Translation,
@@ -22,6 +24,11 @@ const AT_IPV6_LOOPBACK: &str = "not published at ::1";
 const BEFORE_INPUT: &str = "to a backend on this host";
 const AFTER_INPUT: &str = "to a backend on this host, accepted";
 const FOREIGN_SOURCE: &str = "out, from another subnet";
+const TOO_LARGE: &str = "refuses a datagram for a published port";
+
+/// The offsets of the quoted packet's protocol in an ICMP and an ICMPv6 error.
+const QUOTED_PROTOCOL_V4: u32 = 8 + 9;
+const QUOTED_PROTOCOL_V6: u32 = 8 + 6;
 
 /// Those connections since the table was installed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +42,8 @@ pub struct MissedConnections {
     pub to_host_backends: u64,
     /// A container sent them to external hosts with a source address outside its network, and our rules dropped them.
     pub with_foreign_source: u64,
+    /// The host refused these datagrams for a published port, because they exceed the network's MTU.
+    pub too_large: u64,
 }
 
 /// The rules for the `postrouting` hook. They miss the connections that kube-proxy or `portmap` has translated.
@@ -72,6 +81,28 @@ pub(super) fn count_foreign_sources(iface: &Interface) -> Option<Rule> {
     (iface.egress && !iface.pods).then(rule)
 }
 
+/// The rules for the `output` hook, if a network that stands in for Docker's bridge has a UDP port. The bridge has the LAN's MTU.
+///
+/// The host cannot clear DF and fragment instead: Linux 7.3 ignores a rule that changes DF (`nft_nh_write_ok_ip4`).
+pub(super) fn count_too_large(rules: &Rules) -> Vec<Rule> {
+    let subnets =
+        || rules.interfaces.iter().filter(|iface| iface.shares_ports).flat_map(|iface| &iface.subnets);
+    let is_counted =
+        |port: &Translation| port.protocol == Protocol::Udp && subnets().any(|it| it.contains(&port.to.ip()));
+    if !rules.translations.iter().any(is_counted) {
+        return Vec::new();
+    }
+    let errors = [
+        (protocol::ICMP, icmp::FRAGMENTATION_NEEDED, QUOTED_PROTOCOL_V4),
+        (protocol::ICMPV6, icmp::PACKET_TOO_BIG, QUOTED_PROTOCOL_V6),
+    ];
+    let count = |(number, kind, quoted): (u8, [u8; 2], u32)| {
+        let error = Rule::new(TOO_LARGE).protocol(number).bytes_at(0, &kind);
+        error.bytes_at(quoted, &[protocol::UDP]).was_translated().reply_direction().counted()
+    };
+    errors.map(count).into()
+}
+
 /// Finds the counters in a dump of our table.
 pub(super) fn read(installed: &[Attributes]) -> MissedConnections {
     let sum = |comment| -> u64 {
@@ -86,5 +117,6 @@ pub(super) fn read(installed: &[Attributes]) -> MissedConnections {
         at_ipv6_loopback: sum(AT_IPV6_LOOPBACK),
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
         with_foreign_source: sum(FOREIGN_SOURCE),
+        too_large: sum(TOO_LARGE),
     }
 }

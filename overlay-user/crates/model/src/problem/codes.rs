@@ -371,6 +371,9 @@ problem_codes! {
     BridgeWithoutIpv6, "bridge_without_ipv6", Note,
         "a dual-stack Docker network uses Docker's gateway bridge, which has no IPv6; a server that trusts private addresses then trusts every IPv6 client",
         "create the network again with `driver_opts: { publish: \"true\" }`, which gives it IPv6 egress and keeps the clients' addresses";
+    DatagramTooLarge, "datagram_too_large", Note,
+        "in the last 5 minutes, the host has refused a UDP datagram for a published port with an ICMP error; the sender may fragment later datagrams, but that datagram is lost",
+        "keep the sender's packets within the network's MTU, which `overlay status` shows; or give the Docker network a subnet and no options, so that its ports have the LAN's MTU";
     ProxyFull, "proxy_full", Degraded,
         "in the last minute, the agent has refused an IPv6 client of a published port, because it relays too many connections",
         "give the container's network `enable_ipv6: true`; its ports then serve IPv6 clients without the proxy";
