@@ -34,6 +34,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_api::types::NewNetwork;
+use tokio::sync::{RwLock, RwLockWriteGuard};
 
 pub(super) use self::deferred::{is_placeholder, placeholder};
 #[cfg(feature = "decoders")]
@@ -87,6 +88,8 @@ pub(super) struct Driver<A> {
     allocated: Mutex<BTreeMap<String, NewNetwork>>,
     /// Held while they are created.
     creating: tokio::sync::Mutex<()>,
+    /// Each run of `delete_pending` holds a read lock.
+    deleting: RwLock<()>,
     freed: Mutex<Freed>,
     /// Set after each allocation.
     pub(super) allocations: Part<()>,
@@ -131,6 +134,7 @@ impl<A: AgentApi> Driver<A> {
             awaited_lines: Mutex::default(),
             allocated: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
+            deleting: RwLock::default(),
             freed: Mutex::default(),
             allocations: Part::default(),
             builtin_vnis: Mutex::default(),
@@ -210,7 +214,17 @@ impl<A: AgentApi> Driver<A> {
         }
     }
 
+    /// Waits for the deletions that are under way, because a new endpoint may get the ID of a deleted endpoint. If the deletion of an
+    /// endpoint in this network has failed, the returned guard also keeps it from being repeated.
+    async fn finish_deletes(&self, network: &str) -> Option<RwLockWriteGuard<'_, ()>> {
+        self.delete_pending().await;
+        let guard = self.deleting.write().await;
+        let is_in_network = |pending: &PendingDelete| matches!(pending, PendingDelete::Endpoint(id) if id.split_once('.').is_some_and(|(own, _)| own == network));
+        self.read(|content| content.pending_deletes.iter().any(is_in_network)).then_some(guard)
+    }
+
     pub(super) async fn delete_pending(&self) {
+        let _running = self.deleting.read().await;
         for pending in self.read(|content| content.pending_deletes.clone()) {
             let result = match &pending {
                 PendingDelete::Endpoint(id) => self.agent.delete_endpoint(id).await,

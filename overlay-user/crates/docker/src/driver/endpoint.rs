@@ -45,8 +45,6 @@ impl<A: AgentApi> Driver<A> {
             ))
         })?;
         self.prepare_gateway_bridge(&network).await;
-        // An endpoint awaiting deletion may still have this address.
-        self.delete_pending().await;
         let interface = &request.interface;
         let ips = [&interface.address, &interface.address_ipv6].into_iter().filter(|ip| !ip.is_empty());
         let ips: Vec<String> = ips.cloned().collect();
@@ -60,6 +58,8 @@ impl<A: AgentApi> Driver<A> {
             ..EndpointAdd::default()
         };
         self.guard(&request.network_id, &network, &add).await?;
+        // An endpoint awaiting deletion may still have this address.
+        let _no_deletes = self.finish_deletes(&add.network).await;
         let created = match self.add(&network, &add).await {
             Ok(created) => created,
             Err(error) => return Err(self.explain(error, &add).await),

@@ -35,6 +35,7 @@ impl<A: AgentApi> Driver<A> {
         }
         let rules = Some(PolicyText { deny_from: Some("any".to_owned()), ..PolicyText::default() });
         let identity = Some(Identity { rules, ..Identity::default() });
+        let no_deletes = self.finish_deletes(&add.network).await;
         let first = self.add(network, add).await?;
         let labels = EndpointLabels {
             name: add.ifname.clone(),
@@ -46,6 +47,7 @@ impl<A: AgentApi> Driver<A> {
             unhealthy: false,
         };
         let named = self.agent.name_endpoint(&first.id, &labels).await;
+        drop(no_deletes);
         self.schedule_delete(PendingDelete::Endpoint(first.id), |content| {
             content.networks.entry(id.to_owned()).and_modify(|network| network.is_guarded = named.is_ok());
         })?;

@@ -148,6 +148,38 @@ async fn failed_deletions_are_retried_but_spare_a_reused_address() {
     assert_eq!(fake.state().networks[0].vni, 42);
 }
 
+/// The job that repeats deletions runs at any time, and the next endpoint at an address has the previous endpoint's ID.
+#[tokio::test(start_paused = true)]
+async fn a_repeated_deletion_spares_the_next_endpoint_at_the_address() {
+    const SLOW: Duration = Duration::from_secs(1);
+    for is_job_first in [true, false] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (fake, driver) = driver(dir.path(), Scope::Swarm);
+        driver.create_network(vni("42")).await.expect("made");
+        driver.create_endpoint(endpoint("e1", "10.1.0.3/24")).await.expect("made");
+        fake.state().is_unavailable = true;
+        driver.delete_endpoint(of("e1")).await.expect("queued");
+        fake.state().delete_delay = Some(SLOW);
+        let create = driver.create_endpoint(endpoint("e2", "10.1.0.3/24"));
+        let created = if is_job_first {
+            fake.state().is_unavailable = false;
+            tokio::join!(biased; driver.delete_pending(), create).1
+        } else {
+            // The reply to the deletion is lost, and the job repeats it before the reply to the creation arrives.
+            let job = async {
+                tokio::time::sleep(SLOW + SLOW / 2).await;
+                driver.delete_pending().await;
+            };
+            fake.state().failing_deletes = 1;
+            fake.state().is_unavailable = false;
+            fake.state().add_delay = Some(SLOW);
+            tokio::join!(job, create).1
+        };
+        created.expect("made");
+        assert_eq!(fake.state().endpoints.len(), 1, "the job is first: {is_job_first}");
+    }
+}
+
 #[tokio::test]
 async fn a_stale_endpoint_is_replaced() {
     let dir = tempfile::tempdir().expect("a directory");

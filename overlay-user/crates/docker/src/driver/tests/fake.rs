@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use ipnet::IpNet;
@@ -13,6 +14,7 @@ use overlay_api::types::{
     PortsPublish, Problem, PublishedCreate, PublishedInfo, ServiceInfo, ServicePut,
 };
 use overlay_common::MacAddr;
+use tokio::time::sleep;
 
 use crate::agent::{AgentApi, AgentError};
 
@@ -28,6 +30,11 @@ pub(super) struct State {
     pub(super) endpoints: Vec<EndpointInfo>,
     pub(super) nodes: Vec<NodeInfo>,
     pub(super) is_unavailable: bool,
+    /// How long the next deletion of an endpoint takes to arrive, and the reply to the next creation.
+    pub(super) delete_delay: Option<Duration>,
+    pub(super) add_delay: Option<Duration>,
+    /// The number of further deletions of endpoints that take effect, but whose reply times out.
+    pub(super) failing_deletes: usize,
     pub(super) leased: usize,
     /// The ports that were last published, by endpoint.
     pub(super) ports: BTreeMap<String, Vec<PortPublish>>,
@@ -55,6 +62,51 @@ impl Fake {
         } else {
             Ok(state)
         }
+    }
+
+    fn add(&self, add: &EndpointAdd) -> Result<EndpointInfo, AgentError> {
+        let mut state = self.available()?;
+        if !state.networks.iter().any(|network| network.name == add.network) {
+            // As the agent does.
+            return Err(AgentError::Refused("no network".into()));
+        }
+        let ips: Vec<String> =
+            add.ips.iter().filter_map(|ip| Some(ip.split('/').next()?.to_owned())).collect();
+        state.endpoints.retain(|other| other.local || other.ips != ips || !add.allocated);
+        if state.endpoints.iter().any(|other| other.network == add.network && other.ips == ips) {
+            return Err(AgentError::Refused("the address is taken".into()));
+        }
+        let mac = add.mac.clone().unwrap_or_else(|| match ips[0].parse().expect("an address") {
+            IpAddr::V4(ip) => MacAddr::from_ipv4(ip).to_string(),
+            IpAddr::V6(ip) => MacAddr::from_ipv6(ip).to_string(),
+        });
+        if state.endpoints.iter().any(|other| other.network == add.network && other.mac == mac) {
+            return Err(AgentError::Refused("the MAC address is taken".into()));
+        }
+        let created = EndpointInfo {
+            id: format!("{}.{}", add.network, add.ips[0].replace(['.', '/'], "")),
+            network: add.network.clone(),
+            node: "h1".into(),
+            ifname: Some(add.ifname.clone()),
+            mac,
+            ips,
+            name: None,
+            local: true,
+            state: EndpointState::Ready,
+            netns: None,
+            host_ifname: None,
+            why: None,
+            service: None,
+            aliases: Vec::new(),
+        };
+        state.endpoints.push(created.clone());
+        Ok(created)
+    }
+}
+
+async fn wait(delay: Option<Duration>) {
+    if let Some(delay) = delay {
+        sleep(delay).await;
     }
 }
 
@@ -166,41 +218,9 @@ impl AgentApi for Arc<Fake> {
     }
 
     async fn add_endpoint(&self, add: &EndpointAdd) -> Result<EndpointInfo, AgentError> {
-        let mut state = self.available()?;
-        if !state.networks.iter().any(|network| network.name == add.network) {
-            // As the agent does.
-            return Err(AgentError::Refused("no network".into()));
-        }
-        let ips: Vec<String> =
-            add.ips.iter().filter_map(|ip| Some(ip.split('/').next()?.to_owned())).collect();
-        state.endpoints.retain(|other| other.local || other.ips != ips || !add.allocated);
-        if state.endpoints.iter().any(|other| other.network == add.network && other.ips == ips) {
-            return Err(AgentError::Refused("the address is taken".into()));
-        }
-        let mac = add.mac.clone().unwrap_or_else(|| match ips[0].parse().expect("an address") {
-            IpAddr::V4(ip) => MacAddr::from_ipv4(ip).to_string(),
-            IpAddr::V6(ip) => MacAddr::from_ipv6(ip).to_string(),
-        });
-        if state.endpoints.iter().any(|other| other.network == add.network && other.mac == mac) {
-            return Err(AgentError::Refused("the MAC address is taken".into()));
-        }
-        let created = EndpointInfo {
-            id: format!("{}.{}", add.network, add.ips[0].replace(['.', '/'], "")),
-            network: add.network.clone(),
-            node: "h1".into(),
-            ifname: Some(add.ifname.clone()),
-            mac,
-            ips,
-            name: None,
-            local: true,
-            state: EndpointState::Ready,
-            netns: None,
-            host_ifname: None,
-            why: None,
-            service: None,
-            aliases: Vec::new(),
-        };
-        state.endpoints.push(created.clone());
+        let created = self.add(add)?;
+        let delay = self.state().add_delay.take();
+        wait(delay).await;
         Ok(created)
     }
 
@@ -316,11 +336,17 @@ impl AgentApi for Arc<Fake> {
     }
 
     async fn delete_endpoint(&self, id: &str) -> Result<(), AgentError> {
+        let delay = self.state().delete_delay.take();
+        wait(delay).await;
         let mut state = self.available()?;
         let count = state.endpoints.len();
         state.endpoints.retain(|endpoint| endpoint.id != id);
         state.ports.remove(id);
         state.labels.remove(id);
+        if let Some(left) = state.failing_deletes.checked_sub(1) {
+            state.failing_deletes = left;
+            return Err(AgentError::Unavailable("the request timed out".into()));
+        }
         if state.endpoints.len() == count { Err(AgentError::Missing("no endpoint".into())) } else { Ok(()) }
     }
 }
