@@ -1,7 +1,7 @@
-//! UDP datagrams for a published port that fit the LAN's MTU, but not the network's MTU. The judge is a bridge.
+//! The UDP datagrams for a published port that only Docker's bridge delivers: large datagrams and the LAN's broadcasts.
 
 use std::{
-    net::{IpAddr, Ipv6Addr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
     time::Duration,
 };
 
@@ -20,10 +20,10 @@ const CODE: &str = "datagram_too_large";
 /// How long a datagram may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A note stays for minutes, so the cases with a note come last, and each has a host of its own.
+/// A note stays for minutes, so the cases with a note come last, and no host gets the same note twice.
 #[test]
-fn a_large_datagram_arrives_or_is_noted() -> Result<()> {
-    run_cases("datagrams", &[("arrives", arrives), ("ipv4", ipv4), ("ipv6", ipv6)])
+fn a_datagram_arrives_or_is_noted() -> Result<()> {
+    run_cases("datagrams", &[("arrives", arrives), ("ipv4", ipv4), ("ipv6", ipv6), ("broadcast", broadcast)])
 }
 
 /// Publishes a port in a network that this command creates, and returns the server.
@@ -43,7 +43,9 @@ fn serve(site: &ComposeLab, host: usize, create: &str) -> Result<UdpSocket> {
 fn is_delivered(site: &ComposeLab, server: &UdpSocket, to: IpAddr, length: usize) -> Result<bool> {
     let outside = &site.hosts.lab.underlay.netns;
     outside.ip("route flush cache")?;
-    outside.bind_udp((Ipv6Addr::UNSPECIFIED, 0))?.send_to(&vec![1; length], (to, PORT))?;
+    let client = outside.bind_udp((Ipv6Addr::UNSPECIFIED, 0))?;
+    client.set_broadcast(true)?;
+    client.send_to(&vec![1; length], (to, PORT))?;
     Ok(server.receive_from(&mut [0; 4096]).is_ok_and(|(received, _)| received == length))
 }
 
@@ -86,4 +88,20 @@ fn ipv4(site: &ComposeLab) -> Result<()> {
 fn ipv6(site: &ComposeLab) -> Result<()> {
     add_ipv6(site)?;
     is_noted(site, 0, "--ipv6", HOST[0].parse()?, 1402)
+}
+
+/// `docker-proxy` relays the broadcasts, also in a network with only a subnet.
+fn broadcast(site: &ComposeLab) -> Result<()> {
+    const CODE: &str = "broadcast_not_forwarded";
+    let host = site.engine(0)?;
+    let lan = Ipv4Addr::from_bits(host.address.to_bits() | 0xff).into();
+    for create in ["docker network create", &format!("{CREATE} --subnet 10.61.0.0/24")] {
+        wait_delivered(site, &serve(site, 0, create)?, lan, 1).context(create.to_owned())?;
+        site.clear()?;
+    }
+    let server = serve(site, 0, CREATE)?;
+    wait_delivered(site, &server, host.address.into(), 1)?;
+    ensure!(!status_field(host, "notes")?.contains(CODE), "a datagram that arrives is noted");
+    ensure!(!is_delivered(site, &server, lan, 1)?, "a broadcast arrives");
+    site.reports(0, CODE)
 }

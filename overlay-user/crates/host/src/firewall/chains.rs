@@ -170,7 +170,8 @@ fn input(rules: &Rules) -> Vec<Rule> {
     let open = open.iter().map(|iface| Rule::new("any port of the host").iifname(&iface.device).accept());
     let others =
         others.iter().map(|iface| Rule::new("the host elsewhere").iifname(&iface.device).drop_counted());
-    first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(open).chain(others).collect()
+    let own = first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(open).chain(others);
+    own.chain(missed::count_broadcasts(rules)).collect()
 }
 
 /// Filters forwarded traffic.

@@ -25,6 +25,7 @@ const BEFORE_INPUT: &str = "to a backend on this host";
 const AFTER_INPUT: &str = "to a backend on this host, accepted";
 const FOREIGN_SOURCE: &str = "out, from another subnet";
 const TOO_LARGE: &str = "refuses a datagram for a published port";
+const BROADCAST: &str = "a broadcast for a published port";
 
 /// The offsets of the quoted packet's protocol in an ICMP and an ICMPv6 error.
 const QUOTED_PROTOCOL_V4: u32 = 8 + 9;
@@ -44,6 +45,8 @@ pub struct MissedConnections {
     pub with_foreign_source: u64,
     /// The host refused these datagrams for a published port, because they exceed the network's MTU.
     pub too_large: u64,
+    /// These broadcasts were for a published port, to which `docker-proxy` would relay them.
+    pub broadcasts: u64,
 }
 
 /// The rules for the `postrouting` hook. They miss the connections that kube-proxy or `portmap` has translated.
@@ -81,15 +84,25 @@ pub(super) fn count_foreign_sources(iface: &Interface) -> Option<Rule> {
     (iface.egress && !iface.pods).then(rule)
 }
 
-/// The rules for the `output` hook, if a network that stands in for Docker's bridge has a UDP port. The bridge has the LAN's MTU.
+/// The UDP ports of the networks that stand in for Docker's bridge.
+fn udp_ports(rules: &Rules) -> impl Iterator<Item = &Translation> {
+    let subnets =
+        || rules.interfaces.iter().filter(|iface| iface.shares_ports).flat_map(|iface| &iface.subnets);
+    let all = rules.translations.iter().filter(|port| port.protocol == Protocol::Udp);
+    all.filter(move |port| subnets().any(|subnet| subnet.contains(&port.to.ip())))
+}
+
+/// The last rules for the `input` hook. DNAT applies only to the host's own addresses, and the kernel forwards no broadcast.
+pub(super) fn count_broadcasts(rules: &Rules) -> impl Iterator<Item = Rule> {
+    let everywhere = udp_ports(rules).filter(|port| port.address.is_none() && port.to.is_ipv4());
+    everywhere.map(|port| Rule::new(BROADCAST).broadcast().port(port.protocol, port.port).counted().accept())
+}
+
+/// The rules for the `output` hook. Docker's bridge has the LAN's MTU.
 ///
 /// The host cannot clear DF and fragment instead: Linux 7.3 ignores a rule that changes DF (`nft_nh_write_ok_ip4`).
 pub(super) fn count_too_large(rules: &Rules) -> Vec<Rule> {
-    let subnets =
-        || rules.interfaces.iter().filter(|iface| iface.shares_ports).flat_map(|iface| &iface.subnets);
-    let is_counted =
-        |port: &Translation| port.protocol == Protocol::Udp && subnets().any(|it| it.contains(&port.to.ip()));
-    if !rules.translations.iter().any(is_counted) {
+    if udp_ports(rules).next().is_none() {
         return Vec::new();
     }
     let errors = [
@@ -118,5 +131,6 @@ pub(super) fn read(installed: &[Attributes]) -> MissedConnections {
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
         with_foreign_source: sum(FOREIGN_SOURCE),
         too_large: sum(TOO_LARGE),
+        broadcasts: sum(BROADCAST),
     }
 }

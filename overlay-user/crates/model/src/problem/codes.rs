@@ -374,6 +374,9 @@ problem_codes! {
     DatagramTooLarge, "datagram_too_large", Note,
         "in the last 5 minutes, the host has refused a UDP datagram for a published port with an ICMP error; the sender may fragment later datagrams, but that datagram is lost",
         "keep the sender's packets within the network's MTU, which `overlay status` shows; or give the Docker network a subnet and no options, so that its ports have the LAN's MTU";
+    BroadcastNotForwarded, "broadcast_not_forwarded", Note,
+        "in the last 5 minutes, a broadcast on the LAN was for a published UDP port, which gets only the datagrams for the host's own addresses",
+        "if the container needs the broadcasts, give its Docker network a subnet and no options, so that docker-proxy relays them; or attach the container to a macvlan network too";
     ProxyFull, "proxy_full", Degraded,
         "in the last minute, the agent has refused an IPv6 client of a published port, because it relays too many connections",
         "give the container's network `enable_ipv6: true`; its ports then serve IPv6 clients without the proxy";
