@@ -219,8 +219,9 @@ impl<A: AgentApi> Driver<A> {
     async fn finish_deletes(&self, network: &str) -> Option<RwLockWriteGuard<'_, ()>> {
         self.delete_pending().await;
         let guard = self.deleting.write().await;
-        let is_in_network = |pending: &PendingDelete| matches!(pending, PendingDelete::Endpoint(id) if id.split_once('.').is_some_and(|(own, _)| own == network));
-        self.read(|content| content.pending_deletes.iter().any(is_in_network)).then_some(guard)
+        let is_pending =
+            self.read(|content| content.pending_deletes.iter().any(|it| it.is_endpoint_in(network)));
+        is_pending.then_some(guard)
     }
 
     pub(super) async fn delete_pending(&self) {

@@ -83,8 +83,13 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Whether it belongs to the cluster's network with this name.
     pub(super) fn is_in(&self, network: &str) -> bool {
-        self.id.split_once('.').is_some_and(|(name, _)| name == network)
+        has_network(&self.id, network)
     }
+}
+
+/// Whether an endpoint's identifier in the cluster names this network.
+fn has_network(id: &str, network: &str) -> bool {
+    id.split_once('.').is_some_and(|(name, _)| name == network)
 }
 
 /// An object to delete as soon as possible.
@@ -95,6 +100,13 @@ pub(super) enum PendingDelete {
     Endpoint(String),
     /// A network, by its name in the cluster.
     Network(String),
+}
+
+impl PendingDelete {
+    /// Whether the object is an endpoint in the cluster's network with this name.
+    pub(super) fn is_endpoint_in(&self, network: &str) -> bool {
+        matches!(self, Self::Endpoint(id) if has_network(id, network))
+    }
 }
 
 /// The engine's objects, by its own identifiers.
