@@ -37,7 +37,7 @@ use overlay_host::firewall::{self, ConnectionCounters, GatewaySource, NoTransit,
 use overlay_model::{
     cluster::{Cluster, Network, NodeKind, NodePort, Published},
     config::{Config, EgressSection, FirewallSection},
-    problem::ProblemCode,
+    problem::{ExtendedCode, ProblemCode},
     tables::{PublishedPorts, state::State},
 };
 use overlay_util::words::quoted;
@@ -177,6 +177,10 @@ impl Firewall {
         {
             health.update(code, found.iter().filter(|problem| problem.code == code).cloned());
         }
+        health.update(
+            ExtendedCode::RedirectDrops,
+            rules.map_or_default(|rules| self.kernel.check_redirects(rules)),
+        );
         if let Some(mut missed) = missed {
             // The counter also has the clients that a proxy has served.
             let mut everywhere =

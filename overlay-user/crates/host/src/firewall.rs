@@ -44,6 +44,7 @@ mod nat;
 mod nat_rules;
 mod netmap;
 mod others;
+mod redirects;
 mod reply_sources;
 mod rule;
 mod selective;
@@ -80,6 +81,7 @@ pub use self::{
     missed::MissedConnections,
     nat_rules::check_nat_rules,
     others::{OtherFirewall, drops_input, other_firewalls},
+    redirects::check_redirects,
     reply_sources::install_reply_sources,
     selective::{Fate, forwarding_fate},
     standby::Standby,

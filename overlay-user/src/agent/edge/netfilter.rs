@@ -19,7 +19,7 @@ use overlay_host::{
 };
 use overlay_model::{
     cluster::{NodePort, Protocol},
-    problem::Problem,
+    problem::{Finding, Problem},
 };
 use rustix::io::Errno;
 
@@ -41,6 +41,7 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn has_opened(&self, other: &OtherFirewall) -> bool;
     fn ignored_rules(&self) -> Vec<Problem>;
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
+    fn check_redirects(&self, rules: &Rules) -> Vec<Finding>;
     fn reserve(&self) -> Reserve;
     fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort>;
     fn taken_ports(&self, ports: &BTreeSet<NodePort>, connections: &[Connections<'_>]) -> TakenPorts;
@@ -114,6 +115,10 @@ impl Netfilter for Nftables {
 
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem> {
         firewall::check_nat_rules(rules, underlay, nodes)
+    }
+
+    fn check_redirects(&self, rules: &Rules) -> Vec<Finding> {
+        firewall::check_redirects(rules)
     }
 
     fn reserve(&self) -> Reserve {

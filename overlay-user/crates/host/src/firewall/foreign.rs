@@ -93,6 +93,8 @@ pub(super) enum Target {
     Goto(String),
     Snat,
     Dnat,
+    /// DNAT to the address of the input device.
+    Redirect,
     Netmap,
     /// A queue or a verdict map decides, for example.
     Unknown,
@@ -171,6 +173,10 @@ impl Table {
             numbered(name, listed.iter().flatten().map(|rule| nft::parse(rule, self.is_v4, &ports_of)))
         };
         self.chains.borrow_mut().entry(name.to_owned()).or_insert_with(read).clone()
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
     }
 
     /// The full name of the variant of iptables that has the table.

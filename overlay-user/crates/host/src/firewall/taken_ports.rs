@@ -87,7 +87,7 @@ fn meets(inbound: &Connections<'_>, condition: &Condition) -> Match {
 }
 
 fn translating(steps: &[Step]) -> impl Iterator<Item = &Step> {
-    steps.iter().filter(|step| step.rule.target == Target::Dnat)
+    steps.iter().filter(|step| matches!(step.rule.target, Target::Dnat | Target::Redirect))
 }
 
 /// The conditions of a rule, and of the jumps to that rule.

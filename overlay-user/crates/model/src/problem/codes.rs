@@ -377,6 +377,9 @@ problem_codes! {
     BroadcastNotForwarded, "broadcast_not_forwarded", Note,
         "in the last 5 minutes, a broadcast on the LAN was for a published UDP port, which gets only the datagrams for the host's own addresses",
         "if the container needs the broadcasts, give its Docker network a subnet and no options, so that docker-proxy relays them; or attach the container to a macvlan network too";
+    RedirectDrops, "redirect_drops", Note,
+        "a REDIRECT rule of this host may match the IPv4 connections of containers; the kernel drops them, because the host has no address in their network",
+        "replace REDIRECT with DNAT to an address of this host; or keep the rule from matching the containers, as with `! -i ov-+`";
     ProxyFull, "proxy_full", Degraded,
         "in the last minute, the agent has refused an IPv6 client of a published port, because it relays too many connections",
         "give the container's network `enable_ipv6: true`; its ports then serve IPv6 clients without the proxy";

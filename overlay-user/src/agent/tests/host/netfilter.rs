@@ -83,6 +83,10 @@ impl Netfilter for FakeHost {
         true
     }
 
+    fn check_redirects(&self, _: &Rules) -> Vec<overlay_model::problem::Finding> {
+        Vec::new()
+    }
+
     fn check_nat_rules(&self, _: &Rules, _: &str, _: &[IpAddr]) -> Vec<overlay_model::problem::Problem> {
         Vec::new()
     }

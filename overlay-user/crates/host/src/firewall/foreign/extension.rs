@@ -8,7 +8,8 @@ pub(super) fn target(name: &str) -> Target {
     match name {
         "REJECT" => Target::Drop,
         "MASQUERADE" | "SNAT" => Target::Snat,
-        "DNAT" | "REDIRECT" => Target::Dnat,
+        "DNAT" => Target::Dnat,
+        "REDIRECT" => Target::Redirect,
         "NETMAP" => Target::Netmap,
         "LOG" | "NFLOG" | "MARK" | "CONNMARK" | "TCPMSS" => Target::Continue,
         _ => Target::Unknown,

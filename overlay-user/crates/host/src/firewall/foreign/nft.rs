@@ -86,7 +86,7 @@ pub(super) fn parse(attributes: &Attributes, is_v4: bool, ports_of: PortsOf<'_>)
             "immediate" => rule.target = Verdict::of(&data).map_or(rule.target, target),
             "reject" => rule.target = Target::Drop,
             "masq" => rule.target = Target::Snat,
-            "redir" => rule.target = Target::Dnat,
+            "redir" => rule.target = Target::Redirect,
             "nat" if data.number(NAT_TYPE) == Some(DNAT) => rule.target = Target::Dnat,
             "nat" | "queue" | "synproxy" => rule.target = Target::Unknown,
             "lookup" if data.number(RESULT_REGISTER) == Some(0) => rule.target = Target::Unknown,

@@ -101,7 +101,7 @@ impl Walk<'_> {
         match &rule.target {
             Target::Continue => (none, Reach::Yes),
             Target::Unknown => (Outcome { is_incomplete: true, ..none }, Reach::Yes),
-            Target::Accept | Target::Snat | Target::Dnat | Target::Netmap => {
+            Target::Accept | Target::Snat | Target::Dnat | Target::Redirect | Target::Netmap => {
                 (Outcome { accepts: Reach::Yes, ..none }, Reach::No)
             }
             Target::Drop => (Outcome { drops: true, ..none }, Reach::No),
