@@ -260,9 +260,14 @@ impl Seen<'_> {
         match self.journey.reached {
             Checkpoint::Sent => self.foreign_source().or_else(|| self.device_fault()),
             Checkpoint::Delivered if self.is_reply => None,
-            Checkpoint::Delivered => self.socket_fault().or_else(|| self.no_route_back()),
+            Checkpoint::Delivered => {
+                self.not_unicast().or_else(|| self.socket_fault()).or_else(|| self.no_route_back())
+            }
             Checkpoint::BeforeRouting => Some(
-                self.tentative_address().or_else(|| self.routing_fault()).unwrap_or_else(|| self.vanished()),
+                self.not_unicast()
+                    .or_else(|| self.tentative_address())
+                    .or_else(|| self.routing_fault())
+                    .unwrap_or_else(|| self.vanished()),
             ),
             Checkpoint::AfterOutput => Some(self.vanished()),
             Checkpoint::Received

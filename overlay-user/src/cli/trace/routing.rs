@@ -11,7 +11,7 @@ use overlay_host::{
     ipv6,
     netlink::{
         device_name,
-        lookup::{Lookup, Selected, lacks_main_rule, routing_rules},
+        lookup::{Lookup, Selected, is_unicast, lacks_main_rule, routing_rules},
         sysctl,
     },
 };
@@ -34,7 +34,8 @@ impl Seen<'_> {
     /// The lookup for a packet in the other direction, from this namespace.
     fn reverse_lookup(&self, is_local: bool) -> Lookup {
         let lookup = self.lookup();
-        let source = if is_local { lookup.destination } else { unspecified(lookup.destination) };
+        let is_source = is_local && is_unicast(lookup.destination.ip());
+        let source = if is_source { lookup.destination } else { unspecified(lookup.destination) };
         Lookup { source, destination: lookup.source, input: None, mark: 0, ..lookup }
     }
 
@@ -77,6 +78,21 @@ impl Seen<'_> {
                 message,
                 "remove the address wherever else it is, and add it again there, or restart the container",
             )
+        })
+    }
+
+    /// The fault, if a host has received a broadcast or a multicast packet.
+    pub(super) fn not_unicast(&self) -> Option<Problem> {
+        let to = self.journey.routed.destination.ip();
+        (self.place.is_host && !is_unicast(to)).then(|| {
+            let kind = if to.is_multicast() { "multicast" } else { "broadcast" };
+            let message = format!(
+                "{}, {} is for the {kind} address {to}; only the host's own sockets can get it, because the host forwards no {kind}",
+                self.place.at(),
+                self.what
+            );
+            let remedy = "send to a unicast address; `overlay status` has a remedy if a container needs such packets";
+            Problem::of(Cause::NotUnicast, message, remedy)
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
 use netlink_packet_core::NLM_F_DUMP;
@@ -93,15 +93,29 @@ impl Lookup {
     }
 }
 
-/// The source address of this host's packets to a destination; `None` without a route, or if it is link-local.
-pub fn source_for(destination: IpAddr) -> Option<IpAddr> {
+/// The route of this host's packets to a destination.
+fn route_to(destination: IpAddr) -> Option<RouteMessage> {
     let mut message = RouteMessage::default();
     message.header.address_family = family(destination);
     message.header.destination_prefix_length = if destination.is_ipv4() { 32 } else { 128 };
     message.attributes.push(RouteAttribute::Destination(destination.into()));
     let replies = generic::request_over(NETLINK_ROUTE, &RouteNetlinkMessage::GetRoute(message), 0).ok()?;
-    let Some(RouteNetlinkMessage::NewRoute(route)) = replies.first() else { return None };
-    route.attributes.iter().find_map(|attribute| {
+    let Some(RouteNetlinkMessage::NewRoute(route)) = replies.into_iter().next() else { return None };
+    Some(route)
+}
+
+/// Whether an address is neither a multicast group nor a broadcast address of this host.
+pub fn is_unicast(ip: IpAddr) -> bool {
+    let is_broadcast = || {
+        ip == Ipv4Addr::BROADCAST
+            || route_to(ip).is_some_and(|route| route.header.kind == RouteType::Broadcast)
+    };
+    !ip.is_multicast() && !is_broadcast()
+}
+
+/// The source address of this host's packets to a destination; `None` without a route, or if it is link-local.
+pub fn source_for(destination: IpAddr) -> Option<IpAddr> {
+    route_to(destination)?.attributes.iter().find_map(|attribute| {
         if let RouteAttribute::PrefSource(RouteAddress::Inet(ip)) = attribute {
             Some((*ip).into())
         } else if let RouteAttribute::PrefSource(RouteAddress::Inet6(ip)) = attribute {

@@ -82,6 +82,8 @@ causes! {
         "The reverse path filter drops the probe or its reply.";
     NoKernelRoute, "no_kernel_route",
         "A route or a routing rule drops the probe or its reply.";
+    NotUnicast, "not_unicast",
+        "The probe is a broadcast or a multicast packet, and has arrived at a host, which does not forward it.";
     ReplyMisrouted, "reply_misrouted",
         "The reply leaves through another device than the probe came from.";
     AcceptQueueFull, "accept_queue_full",
