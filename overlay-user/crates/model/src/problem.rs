@@ -1,5 +1,5 @@
 //! The problems that `overlay status` reports. Each code is declared once, with its severity, cause and remedy; the
-//! table in `docs/troubleshooting.md` is generated from the list in `codes`.
+//! table in `docs/troubleshooting.md` is generated from the lists in `codes` and `extended_codes`.
 
 /// What a problem means for the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,12 +95,14 @@ macro_rules! problem_codes {
 // After the macro, which it uses.
 mod causes;
 mod codes;
+mod extended_codes;
 mod finding;
 mod setup;
 
 pub use self::{
     causes::Cause,
-    codes::{ExtendedCode, ProblemCode},
+    codes::ProblemCode,
+    extended_codes::ExtendedCode,
     finding::{Code, Finding, StatusCode},
     setup::Setup,
 };
