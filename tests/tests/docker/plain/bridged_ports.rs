@@ -384,11 +384,5 @@ fn multicast(site: &ComposeLab) -> Result<()> {
             "delivered: {is_delivered}; {notes}"
         );
         Ok(())
-    })?;
-    let lan = Ipv4Addr::from_bits(site.engine(0)?.address.to_bits() | 0xff);
-    for (to, kind) in [(GROUP, "multicast"), (lan, "broadcast")] {
-        let explain = format!("! overlay explain from-subnet {to} {PORT}/udp");
-        site.prints(0, &explain, &format!("is for the {kind} address {to}"))?;
-    }
-    Ok(())
+    })
 }

@@ -23,7 +23,16 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// A note stays for minutes, so the cases with a note come last, and no host gets the same note twice.
 #[test]
 fn a_datagram_arrives_or_is_noted() -> Result<()> {
-    run_cases("datagrams", &[("arrives", arrives), ("ipv4", ipv4), ("ipv6", ipv6), ("broadcast", broadcast)])
+    run_cases(
+        "datagrams",
+        &[
+            ("arrives", arrives),
+            ("ipv4", ipv4),
+            ("ipv6", ipv6),
+            ("broadcast", broadcast),
+            ("explained", explained),
+        ],
+    )
 }
 
 /// Publishes a port in a network that this command creates, and returns the server.
@@ -94,7 +103,7 @@ fn ipv6(site: &ComposeLab) -> Result<()> {
 fn broadcast(site: &ComposeLab) -> Result<()> {
     const CODE: &str = "broadcast_not_forwarded";
     let host = site.engine(0)?;
-    let lan = Ipv4Addr::from_bits(host.address.to_bits() | 0xff).into();
+    let lan = lan_broadcast(site)?;
     for create in ["docker network create", &format!("{CREATE} --subnet 10.61.0.0/24")] {
         wait_delivered(site, &serve(site, 0, create)?, lan, 1).context(create.to_owned())?;
         site.clear()?;
@@ -104,4 +113,19 @@ fn broadcast(site: &ComposeLab) -> Result<()> {
     ensure!(!status_field(host, "notes")?.contains(CODE), "a datagram that arrives is noted");
     ensure!(!is_delivered(site, &server, lan, 1)?, "a broadcast arrives");
     site.reports(0, CODE)
+}
+
+/// The host's route lookups for such datagrams fail, although no route is at fault.
+fn explained(site: &ComposeLab) -> Result<()> {
+    serve(site, 0, &format!("{CREATE} --subnet 10.61.0.0/24"))?;
+    let lan = lan_broadcast(site)?;
+    for (to, kind) in [(IpAddr::from([239, 255, 0, 1]), "multicast"), (lan, "broadcast")] {
+        let explain = format!("! overlay explain logs {to} {PORT}/udp");
+        site.prints(0, &explain, &format!("is for the {kind} address {to}"))?;
+    }
+    Ok(())
+}
+
+fn lan_broadcast(site: &ComposeLab) -> Result<IpAddr> {
+    Ok(Ipv4Addr::from_bits(site.engine(0)?.address.to_bits() | 0xff).into())
 }
