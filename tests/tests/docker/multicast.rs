@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use overlay_lab::{
     Receive as _,
     docker::{BUSYBOX, CONVERGE_TIMEOUT, Container},
-    inside, until,
+    inside, until, when_released,
 };
 
 use crate::{
@@ -76,7 +76,7 @@ fn is_delivered(from: &Container, to: &Container, network: &str, group: Ipv4Addr
     let IpAddr::V4(own) = to.ip(network, false)? else { anyhow::bail!("no IPv4 address") };
     let source = from.ip(network, false)?;
     let socket = inside(&to.netns, || -> Result<UdpSocket> {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT))?;
+        let socket = when_released(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)))?;
         if group.is_multicast() {
             socket.join_multicast_v4(&group, &own)?;
         }
