@@ -48,7 +48,7 @@ impl Release {
         let binary = dir.map(|dir| dir.join(self.commit()).join("overlay")).filter(|path| path.is_file());
         if binary.is_none() {
             let commit = self.commit();
-            skip(name, &format!("release {commit} is not built; `cargo xtask test` needs the Git history"));
+            skip(name, &format!("release {commit} is not built; `cargo xtask test` builds it, or prints why it cannot"));
         }
         binary
     }

@@ -94,6 +94,17 @@ pub(super) fn packages(release: Release) -> Result<PathBuf> {
     })
 }
 
+/// Applies the edits without which today's compiler refuses a release. They do not change its behaviour.
+fn patch(release: Release, source: &Path) -> Result<()> {
+    if release == Release::E297773 {
+        // A public trait's associated type names this type (E0446).
+        let path = source.join("overlay-user/src/docker/key.rs");
+        let text = fs::read_to_string(&path)?;
+        fs::write(path, text.replace("pub(super) struct Grant", "pub(crate) struct Grant"))?;
+    }
+    Ok(())
+}
+
 /// Returns the path of one output of a release. If it is missing, `make` gets the source and a target directory.
 fn build(
     release: Release,
@@ -113,6 +124,7 @@ fn build(
     project::git(&["archive", "--output", &archive.to_string_lossy(), commit])
         .with_context(|| format!("this repository lacks the commit {commit}; fetch its whole history"))?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
+    patch(release, &source)?;
     let made = make(&source, &draft.join("target"))?;
     // The cache may be on another file system, and must never have half an output.
     let copy = output.with_extension("part");
