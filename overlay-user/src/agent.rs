@@ -7,6 +7,7 @@
 //! The agent watches netlink for changes to devices, addresses, routes and neighbours. Changes are debounced for 20 ms,
 //! but a deleted device is handled at once. After lost messages the agent reads everything again.
 
+mod broadcasts;
 mod changes;
 mod clock;
 mod configure;
@@ -30,11 +31,13 @@ mod host_attempts;
 mod host_routes;
 mod hostname;
 mod ipv6_ports;
+mod large_datagrams;
 mod multicast;
 pub(crate) mod preflight;
 mod presence;
 mod reconciler;
 mod recovery;
+mod redirects;
 mod remote_ports;
 mod reply_routes;
 mod report;
@@ -155,6 +158,7 @@ async fn serve(paths: &Paths, mut config: Config) -> anyhow::Result<ExitCode> {
     }
     notify.stopping();
     agent.lock().await.health.save_history();
+    agent.lock().await.withdraw_route_mtus().await;
     if let Some(membership) = engine.membership() {
         membership.pause().await;
     }

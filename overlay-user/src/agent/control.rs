@@ -36,7 +36,7 @@ use overlay_api::{
 use overlay_host::netns::NamespaceFds;
 use overlay_model::{cluster::Route, names};
 use tokio::{
-    sync::{Mutex, MutexGuard},
+    sync::{Mutex, MutexGuard, RwLock},
     time::{sleep, timeout},
 };
 
@@ -55,6 +55,9 @@ pub(super) struct Handle {
     runtimes: Arc<Runtimes>,
     /// Held while the connection table is read, so that concurrent requests take one thread.
     connection_scan: Arc<Mutex<()>>,
+    /// Shared by the deletions of endpoints that are under way. An addition waits for them, because it may get a deleted ID, and a
+    /// deletion continues after its client has timed out.
+    deletions: Arc<RwLock<()>>,
     perf: Arc<perf::Slots>,
     traces: Arc<Traces>,
 }
@@ -63,7 +66,14 @@ impl Handle {
     pub(super) fn new(agent: Shared, run_dir: &Path, heartbeat: Heartbeat) -> Self {
         let runtimes = Arc::new(Runtimes::new(run_dir, heartbeat));
         let traces = Arc::new(Traces::new(run_dir));
-        Self { agent, runtimes, connection_scan: Arc::default(), perf: Arc::default(), traces }
+        Self {
+            agent,
+            runtimes,
+            connection_scan: Arc::default(),
+            deletions: Arc::default(),
+            perf: Arc::default(),
+            traces,
+        }
     }
 
     /// The engine, for calls that must not hold the agent's lock.
@@ -213,6 +223,7 @@ impl Control for Handle {
         mut add: EndpointAdd,
         namespace: NamespaceFds,
     ) -> ApiResult<LabelledEndpoint> {
+        drop(self.deletions.write().await);
         let _refused_later = self.resolve_network(&mut add.network).await;
         let id = self.to_completion(|this| async move { this.add_endpoint(&add, &namespace).await }).await?;
         self.endpoint(id.to_string()).await
@@ -226,8 +237,13 @@ impl Control for Handle {
     }
 
     async fn endpoint_delete(&self, id: String) -> ApiResult<()> {
+        let under_way = Arc::clone(&self.deletions).read_owned().await;
         let id = self.find_endpoint(&id).await?;
-        self.to_completion(|this| async move { this.delete_endpoint(&id).await }).await
+        self.to_completion(|this| async move {
+            let _under_way = under_way;
+            this.delete_endpoint(&id).await
+        })
+        .await
     }
 
     async fn notes(&self, notes: Notes) -> ApiResult<()> {

@@ -47,13 +47,21 @@ pub(super) use self::{
 };
 use super::{edge::HostNetwork, health::Health, reconciler::Reconciler};
 
+/// The MTUs of a device pair.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mtus {
+    /// The MTU of the container's interface, or of the host's own interface.
+    pub(super) interface: u16,
+    pub(super) port: u16,
+}
+
 /// Manages the local endpoints.
 pub(super) struct Endpoints {
     bindings: Bindings,
     /// The endpoints whose devices are being created, which happens without the agent's lock.
     attaching: BTreeSet<EndpointId>,
-    /// The last correct MTU of each device, to distinguish a change by another process from a new underlay MTU.
-    mtus: BTreeMap<EndpointId, u16>,
+    /// The last correct MTUs of each device pair, to distinguish a change by another process from a new underlay MTU.
+    mtus: BTreeMap<EndpointId, Mtus>,
     /// The device type for new containers.
     pair: Pair,
     /// The devices of removed endpoints that could not be deleted.
@@ -63,6 +71,11 @@ pub(super) struct Endpoints {
 }
 
 impl Endpoints {
+    /// The MTU of an endpoint's port, if it is known to exceed the MTU of the endpoint's interface.
+    pub(super) fn larger_port_mtu(&self, id: &EndpointId) -> Option<u16> {
+        self.mtus.get(id).filter(|mtus| mtus.port > mtus.interface).map(|mtus| mtus.port)
+    }
+
     /// Loads the bindings from the state directory.
     pub(super) fn open(state_dir: &Path, pair: Pair) -> Self {
         Self {

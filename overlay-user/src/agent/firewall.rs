@@ -37,7 +37,7 @@ use overlay_host::firewall::{self, ConnectionCounters, GatewaySource, NoTransit,
 use overlay_model::{
     cluster::{Cluster, Network, NodeKind, NodePort, Published},
     config::{Config, EgressSection, FirewallSection},
-    problem::{ExtendedCode, ProblemCode},
+    problem::ProblemCode,
     tables::{PublishedPorts, state::State},
 };
 use overlay_util::words::quoted;
@@ -64,8 +64,10 @@ pub(super) struct Firewall {
     /// The entries that the programs get for them.
     balanced: PublishedPorts,
     gateway_sources: Vec<GatewaySource>,
-    /// Whether `gateway_sources` have changed since the last attempt to install the table.
-    has_new_sources: bool,
+    /// See `Table::has_redirect_address`.
+    has_redirect_address: bool,
+    /// Whether one of those two has changed since the last attempt to install the table.
+    has_new_extras: bool,
     /// The nftables generation at which the table was last found to match `applied`.
     verified_generation: Option<u32>,
     /// Whether `ensure` must run although the desired rules may be the same.
@@ -95,7 +97,8 @@ impl Firewall {
             balanced: PublishedPorts::new(),
             translations: BTreeSet::new(),
             gateway_sources: Vec::new(),
-            has_new_sources: false,
+            has_redirect_address: false,
+            has_new_extras: false,
             verified_generation: None,
             is_invalid: false,
             no_transit: Vec::new(),
@@ -177,10 +180,6 @@ impl Firewall {
         {
             health.update(code, found.iter().filter(|problem| problem.code == code).cloned());
         }
-        health.update(
-            ExtendedCode::RedirectDrops,
-            rules.map_or_default(|rules| self.kernel.check_redirects(rules)),
-        );
         if let Some(mut missed) = missed {
             // The counter also has the clients that a proxy has served.
             let mut everywhere =

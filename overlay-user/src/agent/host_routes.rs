@@ -1,10 +1,10 @@
-//! The host's routes to remote pod CIDRs, to VIPs, to aliases and through Docker's gateway bridge, and those of
-//! networks with `endpoint_routes`.
+//! The host's routes to remote pod CIDRs, to VIPs, to aliases and through Docker's gateway bridge, those of networks with
+//! `endpoint_routes`, and those that `large_datagrams` and `redirects` need.
 //!
 //! The route to a deleted VIP is *retired*: it stays for as long as the host has TCP connections through it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     ops::ControlFlow,
     time::{Duration, Instant},
@@ -15,7 +15,10 @@ use overlay_bpf::ConnectionTable;
 use overlay_common::header::protocol;
 use overlay_host::{
     firewall::{GATEWAY_BRIDGE, Rerouting},
-    netlink::host_routes::HostRoute,
+    netlink::{
+        host_routes::{HostRoute, RouteOptions, Routes},
+        socket::Verb,
+    },
 };
 use overlay_model::{
     cluster::{Cluster, Network, PodCidrs},
@@ -38,11 +41,19 @@ pub(super) const MIN_PREFIX_LENGTH: u8 = 8;
 /// The least time between two scans of the connection table.
 const SCAN_INTERVAL: Duration = Duration::from_mins(1);
 
+/// What other managers need of the routes through the host's interfaces.
+pub(super) struct Needs {
+    /// Routes with an MTU of their own. Traffic flows without them too, so a failure to add one is no problem.
+    pub(super) mtus: Vec<(HostRoute, u16)>,
+    /// The devices whose IPv4 routes must have global scope, by network.
+    pub(super) global: BTreeMap<String, Ifindex>,
+}
+
 /// Manages the routes.
 #[derive(Default)]
 pub(super) struct HostRoutes {
     /// The routes assumed to be in the kernel. `None` while none is needed, or if they could not be read.
-    installed: Option<BTreeSet<HostRoute>>,
+    installed: Option<Routes>,
     /// The remote pod CIDRs to which another network plugin has a route; `None` if they must be read again.
     contested: Option<BTreeSet<IpNet>>,
     /// The routes to the aliases of other nodes. Packets from those enter the host's stack on the underlay device, where
@@ -107,9 +118,10 @@ impl HostRoutes {
         self.bridged.iter().any(|route| route.to.addr() == ip)
     }
 
-    /// Installs the routes of the networks with `endpoint_routes` if they changed.
+    /// Installs the routes of a node without pods if they changed.
     pub(super) async fn sync_endpoints(
         &mut self,
+        needs: Needs,
         state: &State,
         bindings: &Bindings,
         host: &dyn HostNetwork,
@@ -117,10 +129,12 @@ impl HostRoutes {
     ) {
         let Some(cluster) = state.cluster() else { return };
         let networks = cluster.networks.values().filter(|network| network.endpoint_routes);
-        let fixed = &self.aliases | &self.bridged;
-        let is_idle = fixed.is_empty() && networks.clone().next().is_none();
-        // A host that needs no route does not list them. A former agent may have left some on Docker's bridge.
-        let may_have_stale = !self.has_listed && host.device_index(GATEWAY_BRIDGE).is_some();
+        let mut fixed = &self.aliases | &self.bridged;
+        fixed.extend(needs.global.iter().flat_map(|(network, device)| halves(network, *device, cluster)));
+        let is_idle = fixed.is_empty() && needs.mtus.is_empty() && networks.clone().next().is_none();
+        // A host that needs no route does not list them. A former agent may have left some on Docker's bridge or on our interfaces.
+        let may_have_stale = !self.has_listed
+            && (bindings.of_host().next().is_some() || host.device_index(GATEWAY_BRIDGE).is_some());
         if self.installed.is_none() && is_idle && !may_have_stale {
             return health.clear(ProblemCode::HostRoute);
         }
@@ -132,8 +146,16 @@ impl HostRoutes {
                     .map(move |to| HostRoute::on_link(to, device)),
             )
         });
-        let desired: BTreeSet<HostRoute> = routes.flatten().chain(fixed).collect();
-        let result = self.replace(&desired, host).await;
+        let required: BTreeSet<HostRoute> = routes.flatten().chain(fixed).collect();
+        let mut desired = without_options(&required);
+        for (route, mtu) in needs.mtus {
+            desired.entry(route).or_default().mtu = Some(mtu);
+        }
+        for (route, options) in &mut desired {
+            options.is_global =
+                route.to.addr().is_ipv4() && needs.global.values().any(|device| *device == route.device);
+        }
+        let result = self.replace(&desired, &required, host).await;
         self.has_listed |= result.is_ok();
         self.installed.take_if(|_| is_idle && result.is_ok());
         health.set(ProblemCode::HostRoute, result.err());
@@ -165,18 +187,23 @@ impl HostRoutes {
             let is_vip = route.to.prefix_len() == route.to.max_prefix_len();
             is_vip && route.device == device && !current.contains(&route.to) && !unused.contains(&route.to)
         };
-        let retired: Vec<HostRoute> = self.installed.iter().flatten().filter(is_retired).copied().collect();
+        let retired: Vec<HostRoute> =
+            self.installed.iter().flat_map(Routes::keys).filter(is_retired).copied().collect();
         self.retired = retired.iter().map(|route| route.to).collect();
         desired.extend(retired);
         desired.extend(&self.aliases);
         let _rerouting = self.start_rerouting(&desired, host);
-        health.set(ProblemCode::HostRoute, self.replace(&desired, host).await.err());
+        health.set(
+            ProblemCode::HostRoute,
+            self.replace(&without_options(&desired), &desired, host).await.err(),
+        );
     }
 
     /// Prepares the connections that new routes take from another network plugin's device.
     fn start_rerouting(&self, desired: &BTreeSet<HostRoute>, host: &dyn HostNetwork) -> Option<Rerouting> {
         let contested = self.contested.as_ref().filter(|contested| !contested.is_empty())?;
-        let new = desired.difference(self.installed.as_ref()?).map(|route| route.to);
+        let installed = self.installed.as_ref()?;
+        let new = desired.iter().filter(|route| !installed.contains_key(route)).map(|route| route.to);
         let taken: Vec<IpNet> =
             new.filter(|half| half.supernet().is_some_and(|whole| contested.contains(&whole))).collect();
         let started = (!taken.is_empty()).then(|| host.start_rerouting(&taken))?;
@@ -207,29 +234,47 @@ impl HostRoutes {
         let Some(expected) = self.installed.take() else { return };
         self.installed = host.host_routes().await.ok();
         if health.problem(ProblemCode::HostRoute).is_none()
-            && let Some(lost) = self.installed.as_ref().and_then(|found| expected.difference(found).next())
+            && let Some(lost) = self
+                .installed
+                .as_ref()
+                .and_then(|found| expected.keys().find(|route| !found.contains_key(route)))
         {
             findings.repaired_device("route", Conflict::new(&lost.to.to_string(), "deleted"));
         }
     }
 
-    /// Adds routes before it deletes others, so that no address is ever without one. Returns the first error.
-    async fn replace(&mut self, desired: &BTreeSet<HostRoute>, host: &dyn HostNetwork) -> Result<(), String> {
+    /// Adds routes before it deletes others, so that no address is ever without one. Returns the first error, except for a route
+    /// that is not `required`.
+    async fn replace(
+        &mut self,
+        desired: &Routes,
+        required: &BTreeSet<HostRoute>,
+        host: &dyn HostNetwork,
+    ) -> Result<(), String> {
         let mut installed = match self.installed.take() {
             Some(known) => known,
             None => host.host_routes().await.map_err(|error| format!("cannot list the routes: {error}"))?,
         };
         let mut result = Ok(());
-        for route in desired - &installed {
-            match host.add_route(route).await {
-                Ok(()) => _ = installed.insert(route),
+        for (&route, &options) in desired {
+            let verb = match installed.get(&route) {
+                Some(known) if *known == options => continue,
+                Some(_) => Verb::Replace,
+                None => Verb::Create,
+            };
+            match host.put_route(route, options, verb).await {
+                Ok(()) => _ = installed.insert(route, options),
+                Err(error) if !required.contains(&route) => {
+                    tracing::debug!(to = %route.to, %error, "no route with an MTU");
+                }
                 Err(error) => {
                     result =
                         result.and(Err(format!("cannot add this host's route to {}: {error}", route.to)));
                 }
             }
         }
-        for route in &installed - desired {
+        let stale: Vec<_> = installed.keys().copied().filter(|route| !desired.contains_key(route)).collect();
+        for route in stale {
             match host.delete_route(route).await {
                 Ok(()) => _ = installed.remove(&route),
                 Err(error) => {
@@ -246,6 +291,23 @@ impl HostRoutes {
 pub(super) fn interface(network: &str, bindings: &Bindings, host: &dyn HostNetwork) -> Option<Ifindex> {
     let (_, binding) = bindings.of_host().find(|(id, _)| id.network() == network)?;
     host.device_index(&binding.ifname)
+}
+
+fn without_options(routes: &BTreeSet<HostRoute>) -> Routes {
+    routes.iter().map(|route| (*route, RouteOptions::default())).collect()
+}
+
+/// A route for each half of a network's IPv4 subnets. They win over the subnets' own routes, which must keep their link scope: the
+/// kernel accepts only such a route to the gateway of another route.
+fn halves(network: &str, device: Ifindex, cluster: &Cluster) -> impl Iterator<Item = HostRoute> {
+    let subnets =
+        cluster.networks.get(network).filter(|it| !it.endpoint_routes).into_iter().flat_map(|it| &it.subnets);
+    let halves = subnets.filter(|subnet| subnet.addr().is_ipv4()).flat_map(halves_of);
+    halves.map(move |half| HostRoute::on_link(half, device))
+}
+
+fn halves_of(subnet: &IpNet) -> impl Iterator<Item = IpNet> + use<> {
+    subnet.subnets(subnet.prefix_len() + 1).into_iter().flatten()
 }
 
 /// What the host must reach in a network with `endpoint_routes`.
@@ -284,7 +346,7 @@ fn desired(
     let (split, whole): (Vec<_>, Vec<_>) =
         cidrs.others().map(|(subnet, ..)| subnet).partition(|subnet| contested.contains(subnet));
     let mut all = IpNet::aggregate(&whole);
-    all.extend(split.iter().filter_map(|subnet| subnet.subnets(subnet.prefix_len() + 1).ok()).flatten());
+    all.extend(split.iter().flat_map(halves_of));
     all.extend(cluster.services.values().flat_map(|service| &service.vips).map(|vip| IpNet::from(*vip)));
     let gateways = cidrs.own().gateways();
     let via = |to: IpNet| gateways.iter().copied().find(|ip| ip.is_ipv4() == to.addr().is_ipv4());

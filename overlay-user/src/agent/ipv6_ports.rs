@@ -82,7 +82,7 @@ pub(super) fn targets(
 }
 
 /// Whether a policy may deny some clients. It would take every client of the proxy for the host.
-fn needs_client_address(cluster: &Cluster, server: &Endpoint) -> bool {
+pub(super) fn needs_client_address(cluster: &Cluster, server: &Endpoint) -> bool {
     let mut enforced = cluster.policies.values().filter(|policy| !policy.audit);
     cluster.has_ingress_rules(server)
         || enforced.any(|policy| policy.denies() && !policy.egress.deny.is_empty())

@@ -1,6 +1,7 @@
 //! Tests of the whole agent. They need no kernel, and no privileges.
 
 mod cluster;
+mod deletions;
 mod endpoints;
 mod histories;
 mod host;

@@ -13,10 +13,11 @@ mod findings;
 mod firewall;
 mod flows;
 mod host_ports;
-mod ipv6_ports;
 mod nodes;
 pub(super) mod part;
+mod proxies;
 mod recovery;
+mod redirects;
 mod remote_ports;
 mod routes;
 pub(super) mod schedule;
@@ -43,6 +44,7 @@ use self::{
     schedule::Schedule,
 };
 use super::{
+    broadcasts::Broadcasts,
     direct::DirectRouting,
     dns::Dns,
     docker_drops::DockerDrops,
@@ -61,6 +63,7 @@ use super::{
     preflight,
     reconciler::Reconciler,
     recovery::Recovery,
+    redirects::Redirects,
     remote_ports::RemotePorts,
     reply_routes::ReplyRoutes,
     underlay::UnderlayManager,
@@ -99,6 +102,10 @@ pub(super) struct Agent {
     host_attempts: HostAttempts,
     host_routes: HostRoutes,
     ipv6_ports: Ipv6Ports,
+    broadcasts: Broadcasts,
+    redirects: Redirects,
+    /// Whether a signal has ended the event loop. Requests that are under way still sync the parts.
+    is_stopping: bool,
     remote_ports: RemotePorts,
     reply_routes: ReplyRoutes,
     /// The networks whose gateway may stand for the host. No earlier version has created them.
@@ -163,6 +170,9 @@ impl Agent {
             docker_drops: DockerDrops::default(),
             gateway_bridge: GatewayBridge::default(),
             ipv6_ports: Ipv6Ports::default(),
+            broadcasts: Broadcasts::default(),
+            redirects: Redirects::default(),
+            is_stopping: false,
             new_networks: BTreeSet::new(),
             remote_ports: RemotePorts::default(),
             reply_routes: ReplyRoutes::default(),

@@ -48,7 +48,12 @@ impl Release {
         let binary = dir.map(|dir| dir.join(self.commit()).join("overlay")).filter(|path| path.is_file());
         if binary.is_none() {
             let commit = self.commit();
-            skip(name, &format!("release {commit} is not built; `cargo xtask test` builds it, or prints why it cannot"));
+            skip(
+                name,
+                &format!(
+                    "release {commit} is not built; `cargo xtask test` builds it, or prints why it cannot"
+                ),
+            );
         }
         binary
     }

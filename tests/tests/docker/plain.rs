@@ -3,6 +3,7 @@
 mod addresses;
 mod application;
 mod bridge;
+mod bridged_multicast;
 mod bridged_ports;
 mod datagrams;
 mod host_source;
@@ -15,6 +16,7 @@ mod placement;
 mod podman;
 mod published;
 mod readme;
+mod redirects;
 mod remote_host;
 mod remote_ports;
 mod requests;

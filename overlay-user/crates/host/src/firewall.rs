@@ -81,7 +81,7 @@ pub use self::{
     missed::MissedConnections,
     nat_rules::check_nat_rules,
     others::{OtherFirewall, drops_input, other_firewalls},
-    redirects::check_redirects,
+    redirects::{REDIRECT_ADDRESS, has_redirect_rule, has_redirected_replies, install_redirected_replies},
     reply_sources::install_reply_sources,
     selective::{Fate, forwarding_fate},
     standby::Standby,
@@ -252,12 +252,14 @@ pub struct Table<'a> {
     pub rules: &'a Rules,
     /// The addresses to which the host connects from a gateway's address.
     pub gateway_sources: &'a [GatewaySource],
+    /// Whether an interface may have `REDIRECT_ADDRESS`.
+    pub has_redirect_address: bool,
 }
 
 impl<'a> Table<'a> {
     /// The table with these contents.
     pub const fn new(rules: &'a Rules, gateway_sources: &'a [GatewaySource]) -> Self {
-        Self { rules, gateway_sources }
+        Self { rules, gateway_sources, has_redirect_address: false }
     }
 
     /// See `Rules::fingerprint`.
@@ -273,6 +275,9 @@ impl<'a> Table<'a> {
     fn contents(self) -> Option<Contents> {
         let mut chains = chains(self.rules);
         chains.extend(gateway_source::chains(self.gateway_sources));
+        chains.extend(
+            self.has_redirect_address.then(|| drops::with_log(redirects::guard(), &self.rules.interfaces)),
+        );
         (!chains.is_empty()).then(|| Contents::new(batch::TABLE, chains))
     }
 }
@@ -284,9 +289,9 @@ pub fn install(rules: &Rules) -> Result<(), FirewallError> {
     Table::new(rules, &[]).install()
 }
 
-/// Removes the table and our rules in iptables' `FORWARD` chain, if there are any.
+/// Removes the tables and our rules in iptables' `FORWARD` chain, if there are any.
 pub fn remove() -> Result<(), FirewallError> {
-    remove_table().and(forward_rules::remove())
+    remove_table().and(none_if_missing(redirects::remove())).and(forward_rules::remove())
 }
 
 fn remove_table() -> Result<(), FirewallError> {

@@ -31,7 +31,7 @@ const LISTS: [(&str, Protocol, &str); 4] = [
 const SYN_SENT: &str = "02";
 const SYN_RECV: &str = "03";
 
-/// Reserves a port for the lifetime of the returned socket. The socket receives nothing, because outside traffic is
+/// Reserves a port for the lifetime of the returned socket. The socket receives no unicast, because outside traffic is
 /// translated first. Returns `None` if the host does not support such sockets, in which case no process can use the
 /// port.
 pub fn reserve(protocol: Protocol, at: SocketAddr) -> Result<Option<OwnedFd>, Errno> {

@@ -1,11 +1,12 @@
-//! Relays the IPv6 clients of a host port to a container that has only IPv4, as `docker-proxy` does. NAT cannot change a
-//! packet's IP version.
+//! Relays to a container what NAT cannot forward to it, as `docker-proxy` does: the IPv6 clients of a container that has only
+//! IPv4, and broadcasts.
 
 mod udp;
 
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, SocketAddrV4},
+    os::fd::OwnedFd,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -17,12 +18,13 @@ use overlay_model::cluster::{NodePort, Protocol};
 use rustix::net::{listen, sockopt};
 use tokio::{
     io::copy_bidirectional,
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
     time::sleep,
 };
 
+use self::udp::{Datagrams, Listener};
 use crate::host_ports::socket;
 
 /// The TCP connections and UDP flows that all proxies of a host relay together.
@@ -50,6 +52,12 @@ impl Capacity {
         Self { free: Arc::new(Semaphore::new(flows)), refused: Arc::default() }
     }
 
+    /// A capacity that admits no flow, and counts its refusals with this one.
+    #[must_use]
+    pub fn closed(&self) -> Self {
+        Self { refused: Arc::clone(&self.refused), ..Self::of(0) }
+    }
+
     /// The number of connections and datagrams that have found no room.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
@@ -64,13 +72,15 @@ impl Capacity {
 /// The proxy of one port. Its flows end when it is dropped.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Proxy(JoinSet<()>);
+pub struct Proxy {
+    task: JoinSet<()>,
+    _listener: Option<Listener>,
+}
 
 impl Proxy {
     /// Listens at all IPv6 addresses of the host. SCTP is not supported.
     pub fn open(at: NodePort, target: SocketAddrV4, capacity: Capacity) -> io::Result<Self> {
         let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, at.port));
-        let mut task = JoinSet::new();
         match at.protocol {
             Protocol::Tcp => {
                 let listener = socket(at.protocol, address, true)?;
@@ -80,22 +90,36 @@ impl Proxy {
                 listen(&listener, BACKLOG)?;
                 let listener = std::net::TcpListener::from(listener);
                 listener.set_nonblocking(true)?;
+                let mut task = JoinSet::new();
                 task.spawn(accept(TcpListener::from_std(listener)?, target, capacity));
+                Ok(Self { task, _listener: None })
             }
             Protocol::Udp => {
-                let listener = std::net::UdpSocket::from(socket(at.protocol, address, false)?);
-                listener.set_nonblocking(true)?;
-                udp::report_destinations(&listener)?;
-                task.spawn(udp::serve(UdpSocket::from_std(listener)?, target, capacity));
+                Self::udp(socket(at.protocol, address, false)?, Datagrams::All, target, capacity)
             }
-            Protocol::Sctp => return Err(io::ErrorKind::Unsupported.into()),
+            Protocol::Sctp => Err(io::ErrorKind::Unsupported.into()),
         }
-        Ok(Self(task))
+    }
+
+    /// Relays the broadcasts and the multicast that a bound UDP socket receives. Dropping the proxy closes the socket at once.
+    pub fn for_broadcasts(socket: OwnedFd, target: SocketAddrV4, capacity: Capacity) -> io::Result<Self> {
+        Self::udp(socket, Datagrams::Broadcasts, target, capacity)
+    }
+
+    fn udp(
+        socket: OwnedFd,
+        datagrams: Datagrams,
+        target: SocketAddrV4,
+        capacity: Capacity,
+    ) -> io::Result<Self> {
+        let (listener, mut task) = (Listener::new(socket)?, JoinSet::new());
+        task.spawn(listener.serve(datagrams, target, capacity));
+        Ok(Self { task, _listener: Some(listener) })
     }
 
     /// Returns when the port is free again.
     pub async fn close(mut self) {
-        self.0.shutdown().await;
+        self.task.shutdown().await;
     }
 }
 
@@ -128,6 +152,7 @@ mod tests {
 
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::UdpSocket,
         time::timeout,
     };
 
@@ -192,5 +217,39 @@ mod tests {
         second.send_to(b"4", at).await.expect("sent");
         timeout(Duration::from_secs(30), server.recv(&mut buffer)).await.expect("admitted").expect("relayed");
         assert_eq!(buffer[0], b'4');
+    }
+
+    /// 127.255.255.255 is the broadcast address of the loopback device.
+    #[tokio::test]
+    async fn only_broadcasts_are_relayed_and_a_closed_capacity_counts_them() {
+        let reserved = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("bound");
+        let port = reserved.local_addr().expect("an address").port();
+        let server = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("bound");
+        let target = SocketAddrV4::new(Ipv4Addr::LOCALHOST, server.local_addr().expect("an address").port());
+        let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("bound");
+        client.set_broadcast(true).expect("set");
+        client.send_to(b"early", (Ipv4Addr::LOCALHOST, port)).await.expect("sent");
+
+        let open = |capacity| {
+            let socket = reserved.try_clone().expect("cloned");
+            Proxy::for_broadcasts(socket.into(), target, capacity).expect("opened")
+        };
+        let capacity = Capacity::of(1);
+        let proxy = open(capacity.clone());
+        client.send_to(b"unicast", (Ipv4Addr::LOCALHOST, port)).await.expect("sent");
+        client.send_to(b"broadcast", ("127.255.255.255", port)).await.expect("sent");
+        let mut buffer = [0; 16];
+        let (length, flow) = server.recv_from(&mut buffer).await.expect("relayed");
+        assert_eq!(&buffer[..length], b"broadcast");
+        server.send_to(b"reply", flow).await.expect("sent");
+        assert_eq!(client.recv_from(&mut buffer).await.expect("a reply"), (5, ([127, 0, 0, 1], port).into()));
+
+        drop(proxy);
+        let _refusing = open(capacity.closed());
+        client.send_to(b"refused", ("127.255.255.255", port)).await.expect("sent");
+        while capacity.refused() == 0 {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert!(server.try_recv(&mut buffer).is_err());
     }
 }

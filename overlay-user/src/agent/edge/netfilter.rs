@@ -19,7 +19,7 @@ use overlay_host::{
 };
 use overlay_model::{
     cluster::{NodePort, Protocol},
-    problem::{Finding, Problem},
+    problem::Problem,
 };
 use rustix::io::Errno;
 
@@ -41,7 +41,9 @@ pub(in crate::agent) trait Netfilter: Send + Sync {
     fn has_opened(&self, other: &OtherFirewall) -> bool;
     fn ignored_rules(&self) -> Vec<Problem>;
     fn check_nat_rules(&self, rules: &Rules, underlay: &str, nodes: &[IpAddr]) -> Vec<Problem>;
-    fn check_redirects(&self, rules: &Rules) -> Vec<Finding>;
+    fn has_redirect_rule(&self) -> io::Result<bool>;
+    fn has_redirected_replies(&self) -> io::Result<bool>;
+    fn install_redirected_replies(&self, targets: &[(String, IpAddr)]) -> io::Result<()>;
     fn reserve(&self) -> Reserve;
     fn with_server(&self, ports: &BTreeSet<NodePort>) -> BTreeSet<NodePort>;
     fn taken_ports(&self, ports: &BTreeSet<NodePort>, connections: &[Connections<'_>]) -> TakenPorts;
@@ -117,8 +119,16 @@ impl Netfilter for Nftables {
         firewall::check_nat_rules(rules, underlay, nodes)
     }
 
-    fn check_redirects(&self, rules: &Rules) -> Vec<Finding> {
-        firewall::check_redirects(rules)
+    fn has_redirect_rule(&self) -> io::Result<bool> {
+        firewall::has_redirect_rule()
+    }
+
+    fn has_redirected_replies(&self) -> io::Result<bool> {
+        firewall::has_redirected_replies()
+    }
+
+    fn install_redirected_replies(&self, targets: &[(String, IpAddr)]) -> io::Result<()> {
+        firewall::install_redirected_replies(targets)
     }
 
     fn reserve(&self) -> Reserve {

@@ -19,11 +19,11 @@ use overlay_host::{
         container_end::{ContainerEnd, Limits},
         device_index,
         foreign_routes::{ForeignRoute, foreign_routes, routed_prefixes},
-        host_routes::HostRoute,
+        host_routes::{HostRoute, RouteOptions, Routes, own_routes},
         links::{DeviceAddress, Link, UnderlayLink, peer_netns},
         lookup::source_for,
         shaping::ifb_name,
-        socket::RtnlError,
+        socket::{RtnlError, Verb},
         veth::{self, Created, ReplyRoute, VethError, VethSpec},
         wireguard::{DeviceConfig, WireguardError},
     },
@@ -37,7 +37,7 @@ use overlay_model::{
     wireguard::PublicKey,
 };
 
-use crate::agent::endpoints::Binding;
+use crate::agent::endpoints::{Binding, Mtus};
 
 type Links = BTreeMap<Ifindex, Link>;
 
@@ -100,9 +100,10 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     fn create_pair<'a>(&self, spec: &'a VethSpec, fds: &'a NamespaceFds)
     -> BoxFuture<'a, ApiResult<Created>>;
     async fn delete_veth(&self, port: Ifindex) -> Result<(), VethError>;
-    async fn set_mtu(&self, binding: &Binding, port: Ifindex, mtu: u16) -> anyhow::Result<()>;
+    async fn set_mtus(&self, binding: &Binding, port: Ifindex, mtus: Mtus) -> anyhow::Result<()>;
     async fn restore_host_end(&self, id: &EndpointId, link: &Link) -> Result<Vec<String>, VethError>;
     async fn restore_interface(&self, link: &Link, spec: &VethSpec) -> Result<Vec<String>, VethError>;
+    async fn add_host_address(&self, device: Ifindex, ip: IpAddr) -> Result<(), RtnlError>;
     async fn remove_selected_addresses(
         &self,
         selected: &(dyn Fn(Ifindex, IpNet) -> bool + Sync),
@@ -117,8 +118,8 @@ pub(in crate::agent) trait HostNetwork: Send + Sync {
     async fn route_replies(&self, port: Ifindex, routes: &[ReplyRoute]) -> anyhow::Result<()>;
 
     // Routes.
-    async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError>;
-    async fn add_route(&self, route: HostRoute) -> Result<(), RtnlError>;
+    async fn host_routes(&self) -> Result<Routes, RtnlError>;
+    async fn put_route(&self, route: HostRoute, options: RouteOptions, verb: Verb) -> Result<(), RtnlError>;
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError>;
     async fn delete_neighbour(&self, device: Ifindex, ip: IpAddr) -> Result<(), RtnlError>;
     fn foreign_routes(&self) -> io::Result<Vec<ForeignRoute>>;
@@ -254,12 +255,12 @@ impl HostNetwork for Host {
         self.delete_veth(port).await
     }
 
-    async fn set_mtu(&self, binding: &Binding, port: Ifindex, mtu: u16) -> anyhow::Result<()> {
+    async fn set_mtus(&self, binding: &Binding, port: Ifindex, mtus: Mtus) -> anyhow::Result<()> {
         let fds =
             if binding.is_host() { NamespaceFds::own()? } else { reopen_via_helper(&binding.netns).await? };
         // The audit checks only the host's end, so that changes last.
-        veth::set_container_mtu(&fds, &binding.ifname, port, mtu).await?;
-        Ok(self.set_host_mtu(port, mtu).await?)
+        veth::set_container_mtu(&fds, &binding.ifname, port, mtus.interface).await?;
+        Ok(self.set_host_mtu(port, mtus.port).await?)
     }
 
     async fn restore_host_end(&self, id: &EndpointId, link: &Link) -> Result<Vec<String>, VethError> {
@@ -275,6 +276,10 @@ impl HostNetwork for Host {
         selected: &(dyn Fn(Ifindex, IpNet) -> bool + Sync),
     ) -> Result<Vec<(Ifindex, String)>, VethError> {
         self.remove_selected_addresses(selected).await
+    }
+
+    async fn add_host_address(&self, device: Ifindex, ip: IpAddr) -> Result<(), RtnlError> {
+        self.add_host_address(device, ip).await
     }
 
     async fn with_qdisc(&self, kinds: &[&str]) -> Result<Vec<Ifindex>, RtnlError> {
@@ -310,12 +315,12 @@ impl HostNetwork for Host {
         Ok(install_reply_sources(netfilter, routes)?)
     }
 
-    async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError> {
-        self.host_routes().await
+    async fn host_routes(&self) -> Result<Routes, RtnlError> {
+        own_routes().await
     }
 
-    async fn add_route(&self, route: HostRoute) -> Result<(), RtnlError> {
-        self.add_route(route).await
+    async fn put_route(&self, route: HostRoute, options: RouteOptions, verb: Verb) -> Result<(), RtnlError> {
+        self.put_route(route, options, verb).await
     }
 
     async fn delete_route(&self, route: HostRoute) -> Result<(), RtnlError> {

@@ -22,7 +22,7 @@ use overlay_model::{
 };
 use overlay_util::words::quoted;
 
-use super::{Binding, Endpoints, container_kind, host};
+use super::{Binding, Endpoints, Mtus, container_kind, host};
 use crate::agent::{health::Health, reconciler::Reconciler};
 
 impl Endpoints {
@@ -103,7 +103,7 @@ impl Endpoints {
         })?;
         let _checked_by_caller = reconciler
             .apply(state, Event::PortUp { id: id.clone(), ifindex: created.host_ifindex, peer: behind });
-        self.mtus.insert(id.clone(), spec.mtu);
+        self.mtus.insert(id.clone(), Mtus { interface: spec.mtu, port: spec.mtu });
         tracing::info!(endpoint = %id, netns, "bound");
         Ok(())
     }

@@ -19,10 +19,11 @@ use overlay_model::{
     tables::{Anchors, Ifindex, state::State},
 };
 
-use super::Endpoints;
+use super::{Endpoints, Mtus};
 use crate::agent::{
     edge::HostNetwork,
     health::Health,
+    large_datagrams::host_port_mtu,
     reconciler::{Conflict, Findings},
 };
 
@@ -119,7 +120,7 @@ impl Endpoints {
         result
     }
 
-    /// Sets both ends of each device pair to its network's current MTU.
+    /// Gives both ends of each device pair the MTUs for its network's current MTU.
     pub(in crate::agent) async fn sync_mtus(
         &mut self,
         state: &State,
@@ -137,15 +138,23 @@ impl Endpoints {
         let mut failed = None;
         for (id, binding) in self.bindings.iter() {
             let desired = state.cluster().and_then(|cluster| {
-                let endpoint = cluster.endpoints.get(id)?;
-                state.mtu(&endpoint.network)
+                let network = cluster.networks.get(cluster.endpoints.get(id)?.network.as_str())?;
+                let mtu = state.mtu(&network.name)?;
+                Some(Mtus {
+                    interface: mtu,
+                    port: if binding.is_host() { host_port_mtu(network, mtu) } else { mtu },
+                })
             });
             let link = state.bound(id).and_then(|ifindex| links.get(&ifindex));
-            let (Some(mtu), Some(link)) = (desired, link) else { continue };
-            if link.mtu == u32::from(mtu) {
-                self.mtus.insert(id.clone(), mtu);
+            let (Some(mtus), Some(port)) = (desired, link) else { continue };
+            let mtu = mtus.interface;
+            // A larger MTU of the port does not follow the network's MTU, so it says nothing about the interface.
+            let interface = port.peer_among(&links).filter(|_| mtus.port != mtu).map(|end| (end, mtu));
+            let mut ends = [(port, mtus.port)].into_iter().chain(interface);
+            let Some((link, _)) = ends.find(|(end, mtu)| end.mtu != u32::from(*mtu)) else {
+                self.mtus.insert(id.clone(), mtus);
                 continue;
-            }
+            };
             if binding.is_handed_over() {
                 failed = Some(format!(
                     "the MTU of endpoint {id} stays {}, not {mtu}: its container engine configured the interface",
@@ -153,12 +162,12 @@ impl Endpoints {
                 ));
                 continue;
             }
-            match host.set_mtu(binding, link.ifindex, mtu).await {
+            match host.set_mtus(binding, port.ifindex, mtus).await {
                 Ok(()) => {
-                    if self.mtus.insert(id.clone(), mtu) == Some(mtu) {
+                    if self.mtus.insert(id.clone(), mtus) == Some(mtus) {
                         findings
                             .repaired_device("veth", Conflict::new(&link.name, format!("mtu {}", link.mtu)));
-                    } else {
+                    } else if link.ifindex != port.ifindex || mtus.port == mtu {
                         tracing::info!(endpoint = %id, mtu, "follows the underlay's MTU");
                     }
                 }

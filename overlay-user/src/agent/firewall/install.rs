@@ -24,16 +24,22 @@ const PROBLEMS: [ProblemCode; 3] =
     [ProblemCode::Firewall, ProblemCode::ForwardRules, ProblemCode::NotForwarding];
 
 impl Firewall {
-    /// Sets the gateway sources that the next `ensure` installs.
-    pub(in crate::agent) fn set_gateway_sources(&mut self, sources: Vec<GatewaySource>) {
-        self.has_new_sources |= sources != self.gateway_sources;
-        self.gateway_sources = sources;
+    /// Sets what the next `ensure` installs besides the `Rules`.
+    pub(in crate::agent) fn set_extras(&mut self, sources: Vec<GatewaySource>, has_redirect_address: bool) {
+        self.has_new_extras |=
+            sources != self.gateway_sources || has_redirect_address != self.has_redirect_address;
+        (self.gateway_sources, self.has_redirect_address) = (sources, has_redirect_address);
+    }
+
+    /// Whether the table needs the rule that guards `REDIRECT_ADDRESS`, and that rule may not be installed yet.
+    pub(in crate::agent) const fn lacks_redirect_guard(&self) -> bool {
+        self.has_redirect_address && self.has_new_extras
     }
 
     /// Whether the desired rules or ports changed since the last `ensure`.
     pub(in crate::agent) fn is_outdated(&self, state: &State, bindings: &Bindings) -> bool {
         self.is_invalid
-            || self.has_new_sources
+            || self.has_new_extras
             || self.ports.is_outdated(state)
             || !self.no_transit.iter().map(|guard| guard.family).eq(forwarding::own_families(
                 &*self.kernel,
@@ -67,8 +73,8 @@ impl Firewall {
             return false;
         }
         let rules = self.desired_rules(state, bindings);
-        let has_new_sources = std::mem::take(&mut self.has_new_sources);
-        let is_unchanged = self.applied.as_ref() == Some(&rules) && !has_new_sources;
+        let has_new_extras = std::mem::take(&mut self.has_new_extras);
+        let is_unchanged = self.applied.as_ref() == Some(&rules) && !has_new_extras;
         let has_problem = PROBLEMS.into_iter().any(|code| health.problem(code).is_some());
         if is_unchanged && rules == Rules::default() && !has_problem {
             return false;
@@ -126,7 +132,8 @@ impl Firewall {
         let (verified, current) = (self.verified_generation.take(), self.kernel.generation()?);
         let is_verified = is_unchanged && current.is_some() && verified == current;
         let sources = self.gateway_sources.clone();
-        let table = Table::new(rules, &sources);
+        let mut table = Table::new(rules, &sources);
+        table.has_redirect_address = self.has_redirect_address;
         let is_outdated = !is_verified && self.kernel.installed()? != table.fingerprint();
         if is_outdated {
             self.drops();

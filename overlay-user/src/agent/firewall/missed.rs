@@ -10,11 +10,7 @@ use crate::agent::health::{Health, WatchedCounter};
 /// How long each kind is reported.
 const LOOPBACK_TIME: Duration = Duration::from_mins(5);
 const FOREIGN_SOURCE_TIME: Duration = Duration::from_mins(5);
-const DATAGRAM_TIME: Duration = Duration::from_mins(5);
 const HOST_BACKEND_TIME: Duration = Duration::from_mins(1);
-
-const TOO_LARGE: &str = "this host has refused a UDP datagram for a published port, because the datagram exceeds the network's MTU and must not be fragmented";
-const BROADCAST: &str = "this host has received a broadcast for a published UDP port; unlike on Docker's bridge, the container does not get it";
 
 #[derive(Default)]
 pub(super) struct MissedMonitor {
@@ -22,8 +18,6 @@ pub(super) struct MissedMonitor {
     at_ipv6_loopback: WatchedCounter,
     to_host_backends: WatchedCounter,
     with_foreign_source: WatchedCounter,
-    too_large: WatchedCounter,
-    broadcasts: WatchedCounter,
 }
 
 impl MissedMonitor {
@@ -44,15 +38,6 @@ impl MissedMonitor {
         let is_recent =
             self.with_foreign_source.observe(missed.with_foreign_source, now, FOREIGN_SOURCE_TIME);
         health.update(ExtendedCode::NotMasqueraded, is_recent.then(foreign_source_note));
-        for (counter, count, code, message) in [
-            (&mut self.too_large, missed.too_large, ExtendedCode::DatagramTooLarge, TOO_LARGE),
-            (&mut self.broadcasts, missed.broadcasts, ExtendedCode::BroadcastNotForwarded, BROADCAST),
-        ] {
-            health.update(
-                code,
-                counter.observe(count, now, DATAGRAM_TIME).then(|| Finding::new(code, message)),
-            );
-        }
     }
 }
 

@@ -25,6 +25,7 @@ use rustix::io::Errno;
 pub(in crate::agent) use self::endpoint::{local_endpoint, parse_request};
 use self::table::{Conflict, PortTable};
 use crate::agent::{
+    broadcasts::{Broadcasts, Target},
     edge::{Netfilter, Reserve},
     endpoints::Bindings,
     health::Health,
@@ -101,6 +102,15 @@ impl HostPorts {
     /// Whether any port is forwarded to an endpoint.
     pub(in crate::agent) fn has_any(&self, id: &EndpointId) -> bool {
         self.table.has_any(id)
+    }
+
+    /// Relays the broadcasts for these UDP ports, and for no others.
+    pub(in crate::agent) fn relay_broadcasts(
+        &mut self,
+        targets: &BTreeMap<u16, Target>,
+        broadcasts: &Broadcasts,
+    ) {
+        self.table.relay_broadcasts(targets, broadcasts);
     }
 
     /// The ports that stay with another owner.

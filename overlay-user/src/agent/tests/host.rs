@@ -12,7 +12,7 @@ use std::{
 use overlay_bpf::Bpf;
 use overlay_host::{
     firewall::{GatewaySource, Rules},
-    netlink::{host_routes::HostRoute, links::Link},
+    netlink::{host_routes::Routes, links::Link},
 };
 use overlay_model::{
     datapath::{Datapath, DatapathError, DropCount, ProgramInfo, fake::Fake},
@@ -31,7 +31,7 @@ pub(super) struct Kernel {
     pub(super) datapath: Fake,
     /// Whether the programs that are loaded on demand are still being loaded.
     pub(super) is_loading: bool,
-    pub(super) routes: BTreeSet<HostRoute>,
+    pub(super) routes: Routes,
     pub(super) rules: Rules,
     pub(super) gateway_sources: Vec<GatewaySource>,
     pub(super) generation: u32,
@@ -81,7 +81,7 @@ impl Kernel {
     /// Deletes a device with its peer, and what refers to them.
     pub(super) fn delete(&mut self, ifindex: Ifindex) {
         let Some(link) = self.links.remove(&ifindex) else { return };
-        self.routes.retain(|route| route.device != ifindex);
+        self.routes.retain(|route, _| route.device != ifindex);
         self.datapath.tables.hooks.retain(|hook| hook.ifindex != ifindex);
         self.route_localnet.remove(&link.name);
         if let Some(peer) = link.peer {

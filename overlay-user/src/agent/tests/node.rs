@@ -14,7 +14,7 @@ use overlay_api::{
 use overlay_host::{
     firewall::Fingerprint,
     netlink::{
-        host_routes::HostRoute,
+        host_routes::Routes,
         veth::{Pair, host_ifname},
         watch::Change,
     },
@@ -42,7 +42,7 @@ use crate::{
         underlay::UnderlayManager,
         wiring::{self, Agent, Update, part::Part, schedule::Schedule},
     },
-    engine::Capabilities,
+    engine::{Capabilities, Engine},
 };
 
 const CONFIG: &str = "[node]\nname = 'h1'\nvtep = '10.88.0.1'\ntc_load_balancing = true\n";
@@ -84,7 +84,7 @@ pub(super) struct Installed {
 #[derive(Debug, PartialEq)]
 pub(super) struct HostSettings {
     mtus: BTreeMap<String, u32>,
-    routes: BTreeSet<HostRoute>,
+    routes: Routes,
     firewall: Option<Fingerprint>,
     accepted: Vec<String>,
     exempt: Vec<String>,
@@ -256,6 +256,10 @@ impl Node {
             ..EndpointAdd::default()
         };
         self.request(async |api| api.endpoint_add(add, NamespaceFds::own().expect("opened")).await).await;
+    }
+
+    pub(super) async fn set_engine(&self, engine: Arc<dyn Engine>) {
+        self.running.as_ref().expect("an agent").agent.lock().await.engine = engine;
     }
 
     /// Delivers an event of the engine.

@@ -39,8 +39,10 @@ impl Part for Firewall {
 
     async fn sync(&self, agent: &mut Agent) {
         let sources = agent.gateway_sources().for_firewall(agent.endpoints.bindings());
+        let has_redirect_address =
+            agent.redirects.interfaces(&agent.state, agent.endpoints.bindings()).next().is_some();
         let Agent { firewall, state, endpoints, reconciler, health, .. } = agent;
-        firewall.set_gateway_sources(sources);
+        firewall.set_extras(sources, has_redirect_address);
         // While programs are staged, those of the previous version are attached, and may not know the marks of these rules.
         if reconciler.datapath.is_staged() || !firewall.is_outdated(state, endpoints.bindings()) {
             return;

@@ -3,12 +3,12 @@
 use async_trait::async_trait;
 
 use super::{
-    Agent, announcements, bypasses, checks, devices, dns, firewall, ipv6_ports, remote_ports, routes, tables,
-    underlay,
+    Agent, announcements, bypasses, checks, devices, dns, firewall, proxies, redirects, remote_ports, routes,
+    tables, underlay,
 };
 
 /// All parts. Each comes after those whose results it uses, and the first stale one runs next.
-pub(in crate::agent) const PARTS: [&dyn Part; 17] = [
+pub(in crate::agent) const PARTS: [&dyn Part; 18] = [
     &devices::Devices,
     &underlay::Underlay,
     &dns::DnsDevice,
@@ -20,7 +20,8 @@ pub(in crate::agent) const PARTS: [&dyn Part; 17] = [
     &bypasses::Bypasses,
     &routes::Routes,
     &firewall::Firewall,
-    &ipv6_ports::Ipv6Proxies,
+    &redirects::Redirects,
+    &proxies::Proxies,
     &announcements::Announcements,
     &dns::DnsServer,
     &routes::Replies,

@@ -7,7 +7,7 @@ use super::{
     Agent,
     part::{Due, Part, Update},
 };
-use crate::agent::gateway_bridge::bridged_addresses;
+use crate::agent::{gateway_bridge::bridged_addresses, host_routes::Needs, large_datagrams};
 
 /// Keeps the routes to pods, VIPs, aliases and endpoints.
 pub(super) struct Routes;
@@ -42,7 +42,7 @@ impl Part for Routes {
                     let addresses = bridged_addresses(state, &dns.sandboxes.all());
                     host_routes.update_bridged(addresses, cluster, &**host).await;
                 }
-                host_routes.sync_endpoints(state, endpoints.bindings(), &**host, health).await;
+                agent.sync_endpoint_routes().await;
             }
         }
     }
@@ -57,6 +57,31 @@ impl Part for Routes {
 
     fn is_behind(&self, agent: &Agent) -> bool {
         agent.health.problem(ProblemCode::HostRoute).is_some()
+    }
+}
+
+impl Agent {
+    async fn sync_endpoint_routes(&mut self) {
+        let mtus = if self.is_stopping {
+            Vec::new()
+        } else {
+            large_datagrams::routes(&self.state, &self.endpoints, &*self.host)
+        };
+        let Self { host_routes, state, endpoints, host, health, redirects, .. } = self;
+        let interfaces = redirects.interfaces(state, endpoints.bindings());
+        let global =
+            interfaces.filter_map(|(network, name)| Some((network.to_owned(), host.device_index(name)?)));
+        let needs = Needs { mtus, global: global.collect() };
+        host_routes.sync_endpoints(needs, state, endpoints.bindings(), &**host, health).await;
+    }
+
+    /// Prepares for the agent's exit. An earlier release would lower the MTU of the host's port and keep the routes with the larger MTU, so the port
+    /// would drop large packets in silence.
+    pub(in crate::agent) async fn withdraw_route_mtus(&mut self) {
+        self.is_stopping = true;
+        if self.engine.capabilities().pod_network.is_none() {
+            self.sync_endpoint_routes().await;
+        }
     }
 }
 

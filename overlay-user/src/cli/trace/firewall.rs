@@ -38,7 +38,7 @@ impl Seen<'_> {
             let message = format!("{at}, {name} drops {}", reason.describe());
             return Problem::new(reason.name(), message, "see `overlay flows --denied` there");
         }
-        // REDIRECT drops a packet whose input device has no address, as ours have none.
+        // REDIRECT drops a packet whose input device has no address. Ours gets one only when the agent has seen the rule.
         if info.effect == Some(Effect::Dnat) {
             let message = format!("{at}, {name} redirects {what} to the host itself, where it is dropped");
             return Problem::of(

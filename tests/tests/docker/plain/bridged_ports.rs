@@ -1,29 +1,26 @@
 //! The published ports in a network with only a subnet, which Docker forwards through its gateway bridge.
 
 use std::{
-    net::{Ipv4Addr, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
     thread::{self, sleep},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use overlay_lab::{
-    Receive as _,
     docker::{CONVERGE_TIMEOUT, ROUTER},
-    inside, until,
+    until,
 };
 
 use super::{
-    ComposeLab,
+    ComposeLab, bridged_multicast,
     notes::{REVIEW_TIME, has_no_notes},
     published::{ANSWER, CLIENT, CREATE, FUNCTIONS, STOP_DNS, add_ipv6, start_dns},
     run_cases,
 };
-use crate::cli::status_field;
 
 /// The pause between the connections that `explain` watches.
-const CLIENT_PAUSE: Duration = Duration::from_millis(300);
+pub(super) const CLIENT_PAUSE: Duration = Duration::from_millis(300);
 
 #[test]
 fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
@@ -37,7 +34,7 @@ fn a_server_on_eth0_gets_its_published_ports_or_is_reported() -> Result<()> {
             ("gateway", gateway),
             ("host_client", host_client),
             ("own_route", own_route),
-            ("multicast", multicast),
+            ("multicast", bridged_multicast::follows_the_default_route),
             ("no_table", no_table),
             ("overlap", overlap),
         ],
@@ -52,7 +49,7 @@ fn create_networks(site: &ComposeLab) -> Result<()> {
 }
 
 /// Also creates Docker's bridge `control`, the network `other` with only a subnet, and the internal network `closed`.
-fn create_with_controls(site: &ComposeLab) -> Result<()> {
+pub(super) fn create_with_controls(site: &ComposeLab) -> Result<()> {
     create_networks(site)?;
     let ours =
         format!("{CREATE} --subnet 10.64.0.0/24 other; {CREATE} --subnet 10.65.0.0/24 --internal closed");
@@ -337,52 +334,5 @@ fn explains(site: &ComposeLab, server: &str, port: u16, text: &str) -> Result<()
         let printed = site.prints(0, &format!("overlay explain {ROUTER} {server} {port}/udp || true"), text);
         is_done.store(true, Ordering::Relaxed);
         printed
-    })
-}
-
-/// Multicast that names no interface follows the default route. It works on a bridge and with the remedy, and is otherwise noted.
-fn multicast(site: &ComposeLab) -> Result<()> {
-    const GROUP: Ipv4Addr = Ipv4Addr::new(239, 255, 0, 1);
-    const PORT: u16 = 7400;
-    create_with_controls(site)?;
-    let socket = |name: &str, network: &str| {
-        site.sh(0, &format!("docker run -d --name {name} --network {network} nginx"))?;
-        let container = site.engine(0)?.containers(0, &format!("name={name}"))?.pop();
-        let bind = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT));
-        anyhow::Ok(inside(&container.context("the container does not run")?.netns, bind)??)
-    };
-    let is_delivered = |[sender, listener]: &[UdpSocket; 2]| {
-        sender.send_to(b"hello", (GROUP, PORT))?;
-        anyhow::Ok(listener.receive_from(&mut [0; 8]).is_ok())
-    };
-    let pair = |network: &str| {
-        let pair = [socket(&format!("from-{network}"), network)?, socket(&format!("to-{network}"), network)?];
-        pair[1].join_multicast_v4(&GROUP, &Ipv4Addr::UNSPECIFIED)?;
-        pair[1].set_read_timeout(Some(CLIENT_PAUSE))?;
-        anyhow::Ok(pair)
-    };
-    for network in ["control", "remedy"] {
-        let pair = pair(network)?;
-        until(&format!("a datagram arrives in {network}"), CONVERGE_TIMEOUT, || {
-            ensure!(is_delivered(&pair)?, "none has arrived");
-            Ok(())
-        })?;
-    }
-    // A program that sends through each interface loses nothing.
-    let everywhere = socket("everywhere", "other")?;
-    site.prints(0, &format!("NAME=everywhere; {FUNCTIONS}; enter nft list tables"), "overlay-gateway")?;
-    let on_eth0 = format!("NAME=everywhere; {FUNCTIONS}; enter ip route add 239.255.0.2 dev eth0");
-    site.sh(0, &on_eth0)?;
-    everywhere.send_to(b"hello", (Ipv4Addr::new(239, 255, 0, 2), PORT))?;
-    everywhere.send_to(b"hello", (GROUP, PORT))?;
-    has_no_notes(site)?;
-    let pair = pair("subnet")?;
-    until("the sender is noted", CONVERGE_TIMEOUT, || {
-        let (is_delivered, notes) = (is_delivered(&pair)?, status_field(site.engine(0)?, "notes")?);
-        ensure!(
-            notes.contains("from-subnet") && notes.contains("uses multicast"),
-            "delivered: {is_delivered}; {notes}"
-        );
-        Ok(())
     })
 }

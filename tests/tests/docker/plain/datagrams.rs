@@ -1,123 +1,169 @@
-//! The UDP datagrams for a published port that only Docker's bridge delivers: large datagrams and the LAN's broadcasts.
+//! The UDP datagrams for a published port that NAT alone does not deliver, and Docker's bridge does: large datagrams and the LAN's broadcasts.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_lab::{Receive as _, docker::CONVERGE_TIMEOUT, inside, until};
+use overlay_lab::{
+    Receive as _,
+    docker::{CONVERGE_TIMEOUT, ROUTER},
+    inside, until,
+};
 
 use super::{
     ComposeLab,
     published::{CREATE, HOST, add_ipv6},
     run_cases,
 };
-use crate::cli::status_field;
+use crate::cli::{status_field, wait_reported};
 
 const PORT: u16 = 5140;
-const CODE: &str = "datagram_too_large";
+const TARGET: u16 = 514;
 /// How long a datagram may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A note stays for minutes, so the cases with a note come last, and no host gets the same note twice.
+/// A note stays for minutes, so the case with a note comes last.
 #[test]
 fn a_datagram_arrives_or_is_noted() -> Result<()> {
     run_cases(
         "datagrams",
         &[
-            ("arrives", arrives),
-            ("ipv4", ipv4),
-            ("ipv6", ipv6),
-            ("broadcast", broadcast),
+            ("large_ipv4", large_ipv4),
+            ("large_ipv6", large_ipv6),
+            ("stopped_agent", stopped_agent),
             ("explained", explained),
+            ("broadcast", broadcast),
+            ("protected", protected),
         ],
     )
 }
 
 /// Publishes a port in a network that this command creates, and returns the server.
-fn serve(site: &ComposeLab, host: usize, create: &str) -> Result<UdpSocket> {
-    site.sh(
-        host,
-        &format!("{create} logs; docker run -d --name logs --network logs -p {PORT}:{PORT}/udp nginx"),
-    )?;
+fn serve(site: &ComposeLab, create: &str) -> Result<UdpSocket> {
+    site.sh(0, &format!("{create} logs"))?;
+    start_server(site, "")
+}
+
+/// Replaces the server's container.
+fn start_server(site: &ComposeLab, flags: &str) -> Result<UdpSocket> {
+    let run = format!("docker run -d --name logs --network logs -p {PORT}:{TARGET}/udp {flags} nginx");
+    site.sh(0, &format!("docker rm -f logs 2> /dev/null || :; {run}"))?;
     let container =
-        site.engine(host)?.containers(host, "name=logs")?.pop().context("the container does not run")?;
-    let server = inside(&container.netns, || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, PORT)))??;
+        site.engine(0)?.containers(0, "name=logs")?.pop().context("the container does not run")?;
+    let server = inside(&container.netns, || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, TARGET)))??;
     server.set_read_timeout(Some(TIMEOUT))?;
     Ok(server)
 }
 
-/// Sends a datagram from an external client that has not learned the path's MTU.
-fn is_delivered(site: &ComposeLab, server: &UdpSocket, to: IpAddr, length: usize) -> Result<bool> {
+/// An external client that has not learned the path's MTU. Linux sets DF on its datagrams unless it fragments them.
+fn new_client(site: &ComposeLab) -> Result<UdpSocket> {
     let outside = &site.hosts.lab.underlay.netns;
     outside.ip("route flush cache")?;
+    outside.ip("-6 route flush cache")?;
     let client = outside.bind_udp((Ipv6Addr::UNSPECIFIED, 0))?;
     client.set_broadcast(true)?;
-    client.send_to(&vec![1; length], (to, PORT))?;
-    Ok(server.receive_from(&mut [0; 4096]).is_ok_and(|(received, _)| received == length))
+    client.set_read_timeout(Some(TIMEOUT))?;
+    Ok(client)
+}
+
+/// Sends one datagram, and returns the sender that the receiver sees.
+fn deliver(from: &UdpSocket, to: SocketAddr, receiver: &UdpSocket, length: usize) -> Result<SocketAddr> {
+    from.send_to(&vec![1; length], to)?;
+    let (received, sender) =
+        receiver.receive_from(&mut [0; 4096]).with_context(|| format!("{length} bytes to {to}"))?;
+    ensure!(received == length, "{received} of {length} bytes arrive");
+    Ok(sender)
+}
+
+fn first_datagram(site: &ComposeLab, server: &UdpSocket, to: IpAddr, length: usize) -> Result<SocketAddr> {
+    deliver(&new_client(site)?, (to, PORT).into(), server, length)
 }
 
 fn wait_delivered(site: &ComposeLab, server: &UdpSocket, to: IpAddr, length: usize) -> Result<()> {
-    until(&format!("{length} bytes arrive at {to}"), CONVERGE_TIMEOUT, || {
-        ensure!(is_delivered(site, server, to, length)?, "they are lost");
-        Ok(())
-    })
+    until("a datagram arrives", CONVERGE_TIMEOUT, || first_datagram(site, server, to, length)).map(drop)
 }
 
-/// A bridge and the note's remedy deliver the largest datagram with DF. The two-line form delivers the sizes on both sides of its gap.
-fn arrives(site: &ComposeLab) -> Result<()> {
-    let (remedy, to) = (format!("{CREATE} --subnet 10.61.0.0/24"), site.engine(0)?.address.into());
-    for (create, lengths) in
-        [("docker network create", [1423, 1472]), (&remedy, [1423, 1472]), (CREATE, [1422, 1473])]
-    {
-        let server = serve(site, 0, create)?;
-        lengths
-            .into_iter()
-            .try_for_each(|length| wait_delivered(site, &server, to, length))
-            .context(create.to_owned())?;
+/// The lengths are on both sides of the network's MTU and of the LAN's MTU.
+fn large_ipv4(site: &ComposeLab) -> Result<()> {
+    let (host, outside) = (site.engine(0)?.address.into(), ROUTER);
+    for create in ["docker network create", CREATE] {
+        let server = serve(site, create)?;
+        wait_delivered(site, &server, host, 1)?;
+        for length in [1422, 1423, 1472, 1473, 4000] {
+            first_datagram(site, &server, host, length).context(create.to_owned())?;
+            let responder = new_client(site)?;
+            let container =
+                deliver(&server, (outside, responder.local_addr()?.port()).into(), &responder, 1)?;
+            deliver(&responder, container, &server, length).with_context(|| format!("{create}: egress"))?;
+        }
         site.clear()?;
     }
     Ok(())
 }
 
-/// `largest` is the longest payload that fits the network's MTU.
-fn is_noted(site: &ComposeLab, host: usize, flags: &str, to: IpAddr, largest: usize) -> Result<()> {
-    let server = serve(site, host, &format!("{CREATE} {flags}"))?;
-    wait_delivered(site, &server, to, largest)?;
-    ensure!(!status_field(site.engine(host)?, "notes")?.contains(CODE), "a datagram that arrives is noted");
-    ensure!(!is_delivered(site, &server, to, largest + 1)?, "a datagram above the MTU arrives");
-    site.reports(host, CODE)
-}
-
-fn ipv4(site: &ComposeLab) -> Result<()> {
-    is_noted(site, 1, "", site.engine(1)?.address.into(), 1422)
-}
-
-fn ipv6(site: &ComposeLab) -> Result<()> {
+fn large_ipv6(site: &ComposeLab) -> Result<()> {
     add_ipv6(site)?;
-    is_noted(site, 0, "--ipv6", HOST[0].parse()?, 1402)
+    let (server, host) = (serve(site, &format!("{CREATE} --ipv6"))?, HOST[0].parse()?);
+    wait_delivered(site, &server, host, 1)?;
+    [1402, 1403, 1452, 1453]
+        .into_iter()
+        .try_for_each(|length| first_datagram(site, &server, host, length).map(drop))
 }
 
-/// `docker-proxy` relays the broadcasts, also in a network with only a subnet.
+/// An earlier release may follow the stopped agent. It lowers the MTU of the host's port, which must not lose a client for good.
+fn stopped_agent(site: &ComposeLab) -> Result<()> {
+    let (server, host) = (serve(site, CREATE)?, site.engine(0)?.address);
+    wait_delivered(site, &server, host.into(), 1472)?;
+    site.hosts.stop_agent(0)?;
+    let checked = (|| {
+        site.sh(0, "ip link set $(ip -o link | grep -o 'ov[a-z2-7]*@ov-' | cut -d @ -f 1) mtu 1450")?;
+        let client = new_client(site)?;
+        ensure!(deliver(&client, (host, PORT).into(), &server, 1472).is_err(), "the first datagram arrives");
+        deliver(&client, (host, PORT).into(), &server, 1472).context("the client has not learned the MTU")
+    })();
+    site.hosts.start_agent(0)?;
+    checked?;
+    wait_delivered(site, &server, host.into(), 1472)?;
+    wait_reported(site.engine(0)?, "problems", &[])
+}
+
+/// `docker-proxy` relays the broadcasts on a bridge, and in a network with only a subnet.
 fn broadcast(site: &ComposeLab) -> Result<()> {
-    const CODE: &str = "broadcast_not_forwarded";
-    let host = site.engine(0)?;
-    let lan = lan_broadcast(site)?;
+    let (host, lan) = (site.engine(0)?.address, lan_broadcast(site)?);
     for create in ["docker network create", &format!("{CREATE} --subnet 10.61.0.0/24")] {
-        wait_delivered(site, &serve(site, 0, create)?, lan, 1).context(create.to_owned())?;
+        wait_delivered(site, &serve(site, create)?, lan, 1).context(create.to_owned())?;
         site.clear()?;
     }
-    let server = serve(site, 0, CREATE)?;
+    site.sh(0, &format!("{CREATE} logs"))?;
+    // The second container needs the port that the first one's proxy has had.
+    for _ in 0..2 {
+        let (server, client) = (start_server(site, "")?, new_client(site)?);
+        let proxy = deliver(&client, (lan, PORT).into(), &server, 1)?;
+        let replier = deliver(&server, proxy, &client, 2)?;
+        ensure!((replier.ip().to_canonical(), replier.port()) == (host.into(), PORT), "{replier} replies");
+        let sender = first_datagram(site, &server, host.into(), 3)?.ip().to_canonical();
+        ensure!(sender == IpAddr::from(ROUTER), "unicast comes from {sender}");
+    }
+    Ok(())
+}
+
+/// A policy could not tell the sender of a relayed broadcast from the host.
+fn protected(site: &ComposeLab) -> Result<()> {
+    const CODE: &str = "broadcast_not_forwarded";
+    let host = site.engine(0)?;
+    site.sh(0, &format!("{CREATE} logs"))?;
+    let server = start_server(site, &format!("-l 'overlay.allow-from=10.77.0.0/24 {TARGET}/udp'"))?;
     wait_delivered(site, &server, host.address.into(), 1)?;
     ensure!(!status_field(host, "notes")?.contains(CODE), "a datagram that arrives is noted");
-    ensure!(!is_delivered(site, &server, lan, 1)?, "a broadcast arrives");
+    ensure!(first_datagram(site, &server, lan_broadcast(site)?, 1).is_err(), "a broadcast arrives");
     site.reports(0, CODE)
 }
 
 /// The host's route lookups for such datagrams fail, although no route is at fault.
 fn explained(site: &ComposeLab) -> Result<()> {
-    serve(site, 0, &format!("{CREATE} --subnet 10.61.0.0/24"))?;
+    serve(site, &format!("{CREATE} --subnet 10.61.0.0/24"))?;
     let lan = lan_broadcast(site)?;
     for (to, kind) in [(IpAddr::from([239, 255, 0, 1]), "multicast"), (lan, "broadcast")] {
         let explain = format!("! overlay explain logs {to} {PORT}/udp");

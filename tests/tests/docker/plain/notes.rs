@@ -2,10 +2,10 @@
 
 use std::{net::UdpSocket, thread::sleep, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use overlay_lab::{Receive as _, docker::CONVERGE_TIMEOUT, inside, until};
 
-use super::{ComposeLab, example, published::CREATE, run_cases};
+use super::{ComposeLab, example, published::CREATE, redirects, run_cases};
 use crate::cli::wait_reported;
 
 const SOCKET: &str = "-v /run/docker.sock:/run/docker.sock";
@@ -30,7 +30,7 @@ fn only_a_difference_that_matters_is_noted() -> Result<()> {
             ("host_client", host_client),
             ("vpn_server", vpn_server),
             ("twins", twins),
-            ("redirect_rule", redirect_rule),
+            ("redirect_rule", redirects::reaches_the_host),
         ],
     )
 }
@@ -46,31 +46,6 @@ fn internal(site: &ComposeLab) -> Result<()> {
     has_no_notes(site)?;
     site.sh(0, &format!("docker run -d --network host {SOCKET} redis"))?;
     site.reports(0, "this host reaches no containers")
-}
-
-/// The host redirects port 7081 to its own server, as a transparent proxy does. The control is a client on Docker's bridge.
-fn redirect_rule(site: &ComposeLab) -> Result<()> {
-    let host = site.engine(0)?.address;
-    site.sh(0, &format!("{CREATE} shop; docker run -d --name own -h own --network host nginx"))?;
-    for network in ["bridge", "shop"] {
-        site.sh(0, &format!("docker run -d --name in-{network} --network {network} nginx"))?;
-    }
-    let fetch = |network: &str| format!("docker exec in-{network} timeout 2 wget -qO- http://{host}:7081");
-    let with_rule = |rule: &str, check: &dyn Fn() -> Result<()>| {
-        let edit =
-            |action| site.sh(0, &format!("iptables -t nat {action} PREROUTING -p tcp --dport 7081 {rule}"));
-        edit("-I")?;
-        let checked = site.prints(0, &fetch("bridge"), "own ").and_then(|()| check());
-        checked.and(edit("-D").map(drop)).with_context(|| rule.to_owned())
-    };
-    with_rule("-j REDIRECT --to-ports 80", &|| {
-        ensure!(site.sh(0, &fetch("shop")).is_err(), "the kernel redirects on a device without an address");
-        site.reports(0, "rule 1 of the chain PREROUTING in the table nat drops the connections from")
-    })?;
-    with_rule("! -i ov-+ -j REDIRECT --to-ports 80", &|| has_no_notes(site))?;
-    with_rule(&format!("-j DNAT --to-destination {host}:80"), &|| {
-        site.prints(0, &fetch("shop"), "own ").and_then(|()| has_no_notes(site))
-    })
 }
 
 fn traefik(site: &ComposeLab) -> Result<()> {

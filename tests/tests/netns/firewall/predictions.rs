@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_host::{
-    firewall::{Connections, Fate, Interface, Rules, check_redirects, forwarding_fate, taken_ports},
+    firewall::{Connections, Fate, forwarding_fate, has_redirect_rule, taken_ports},
     traffic::{Outcome, Probe},
 };
 use overlay_lab::{Netns, add_address, figure, wait_for};
@@ -13,7 +13,7 @@ use proptest::{
     collection::vec, option, prelude::*, sample::select, strategy::ValueTree as _, test_runner::TestRunner,
 };
 
-use super::{BLUE, Duration, HOST, OUTSIDE, PEER, addresses, network_rules};
+use super::{BLUE, Duration, HOST, OUTSIDE, PEER, addresses};
 
 const RULE_SETS: usize = 200;
 /// A part of a rule for iptables, and a similar part for nft.
@@ -225,47 +225,38 @@ fn the_reader_finds_the_ports_that_a_nat_rule_takes() {
     }
 }
 
-/// The router's input device has no IPv4 address, like the host's interface in a network without host access.
+/// The router's input device has no IPv4 address, so the kernel drops a packet that a rule redirects.
 #[test]
-fn the_reader_finds_the_redirect_rules_that_drop_connections() {
+fn the_reader_finds_a_redirect_rule_in_any_chain() {
     let to = addresses(OUTSIDE, PEER)[0];
-    let rules = |host| Rules {
-        interfaces: vec![Interface { device: "in0".into(), ..network_rules(BLUE, true, host) }],
-        ..Rules::default()
+    let iptables = |program| {
+        format!(
+            "echo '*nat\n:own -\n-A PREROUTING -j own\n-A own -j TARGET\nCOMMIT' | {program}-restore --wait"
+        )
     };
-    for program in ["iptables-nft", "iptables-legacy", "nft"] {
+    let nft = |family| {
+        let base = "type nat hook prerouting priority -100; meta l4proto vmap { tcp : jump own };";
+        format!("nft 'flush ruleset; table {family} t {{ chain own {{ TARGET; }}; chain c {{ {base} }}; }}'")
+    };
+    let (upper, lower) = (["ACCEPT", "REDIRECT"], ["accept", "redirect"]);
+    let scripts = [
+        (iptables("iptables-nft"), upper),
+        (iptables("iptables-legacy"), upper),
+        (nft("ip"), lower),
+        (nft("inet"), lower),
+    ];
+    for (script, targets) in scripts {
         let [client, router, server] = lab("redirect");
         let setup =
             "ip -4 address flush dev in0; ip address add 10.9.1.1 dev lo; ip route add 10.9.1.0/24 dev in0";
         router.run(&["sh", "-ec", setup]).expect(setup);
-        let mut outcomes = BTreeSet::new();
-        for (condition, source_port) in CONDITIONS[0].iter().chain(CONDITIONS[2]).zip(20_000..) {
-            let script = if program == "nft" {
-                let chain = format!("type nat hook prerouting priority -100; {} redirect", condition[1]);
-                format!("nft 'flush ruleset; table inet t {{ chain c {{ {chain}; }}; }}'")
-            } else {
-                format!(
-                    "echo '*nat\n-A PREROUTING {} -j REDIRECT\nCOMMIT' | {program}-restore --wait",
-                    condition[0]
-                )
-            };
-            let script = [
-                ("IP ", "ip "),
-                ("CLIENTS", "10.9.1.0/24"),
-                ("SERVERS", "10.9.0.0/27"),
-                ("CLIENT", "10.9.1.2"),
-            ]
-            .into_iter()
-            .fold(script, |script, (name, value)| script.replace(name, value));
+        for ((target, is_redirect), source_port) in targets.into_iter().zip([false, true]).zip(20_000..) {
+            let script = script.replace("TARGET", target);
             router.run(&["sh", "-c", &script]).expect(&script);
-            let is_noted =
-                |host| !router.enter(|| check_redirects(&rules(host))).expect("entered").is_empty();
+            let is_found = router.enter(has_redirect_rule).expect("entered").expect("read");
             let is_dropped = !arrives(&client, &server, Probe::Tcp(80), source_port, to);
-            assert_eq!(is_noted(None), is_dropped, "{script}");
-            assert!(!is_noted(Some(addresses(BLUE, HOST).to_vec())), "with host access: {script}");
-            outcomes.insert(is_dropped);
+            assert_eq!([is_found, is_dropped], [is_redirect; 2], "{script}");
         }
-        assert_eq!(outcomes.len(), 2, "all rules of {program} had the same effect");
     }
 }
 

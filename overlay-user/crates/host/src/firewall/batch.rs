@@ -15,12 +15,18 @@ use netlink_packet_netfilter::{
     none::ControlMessage,
 };
 use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
-use ring::digest::{SHA256, digest};
 use rustix::io::Errno;
 
 use super::{
-    Fingerprint, attributes::Attributes, canonical, chains::Chain, comment, flow_set::FlowSet,
-    index::Indexed, rule::Rule, set::Set,
+    Fingerprint,
+    attributes::Attributes,
+    canonical::{self, Elements},
+    chains::Chain,
+    comment,
+    flow_set::FlowSet,
+    index::Indexed,
+    rule::Rule,
+    set::Set,
 };
 use crate::netlink::generic;
 
@@ -51,8 +57,6 @@ const EXPRESSION_DATA: u16 = 2;
 pub(super) const LOOKUP_SET: u16 = 1;
 /// The attribute with the ruleset generation (`NFTA_GEN_ID`).
 const GENERATION: u16 = 1;
-/// The digest length in bytes, enough to detect a change.
-const DIGEST: usize = 8;
 
 /// Names a chain in any table.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +134,8 @@ impl Contents {
             elements.push(sent_elements(&additions));
             of_sets.extend([set.creation(table)].into_iter().chain(additions));
         }
-        let fingerprint = Fingerprint { digest: digest_of(chains, rules, &elements), rules: rules.len() };
+        let fingerprint =
+            Fingerprint { digest: canonical::digest(chains, rules, &elements), rules: rules.len() };
         messages.splice(count..count, of_sets);
         Self { table: table.to_owned(), messages, fingerprint }
     }
@@ -188,7 +193,7 @@ pub(super) fn read() -> io::Result<Fingerprint> {
     let rules = rules(TABLE)?;
     let flags = table.iter().find_map(|table| table.get(TABLE_FLAGS));
     let dormant = flags.is_some_and(|flags| flags.last() != Some(&0));
-    let digest = digest_of(&chains, &rules, &installed_elements(&rules)?);
+    let digest = canonical::digest(&chains, &rules, &installed_elements(&rules)?);
     Ok(Fingerprint { digest, rules: if dormant { 0 } else { rules.len() } })
 }
 
@@ -210,13 +215,21 @@ pub(super) fn generation() -> io::Result<u32> {
 
 /// The rules of a table in our family.
 pub(super) fn rules(table: &str) -> io::Result<Vec<Attributes>> {
-    rules_on(&generic::connect(NETLINK_NETFILTER)?, table)
+    rules_in(FAMILY, table)
+}
+
+/// The rules of a table in any family.
+pub(super) fn rules_in(family: NetfilterProtoFamily, table: &str) -> io::Result<Vec<Attributes>> {
+    query(family, rule_dump(table), NLM_F_DUMP)
 }
 
 /// Like `rules`, in the namespace of a socket.
 pub(super) fn rules_on(socket: &Socket, table: &str) -> io::Result<Vec<Attributes>> {
-    let request = RuleMessage { attributes: vec![RuleAttribute::Table(table.to_owned())] };
-    generic::exchange_on(socket, &packet(FAMILY, NfTablesMessage::GetRule(request), 0, NLM_F_DUMP))
+    generic::exchange_on(socket, &packet(FAMILY, rule_dump(table), 0, NLM_F_DUMP))
+}
+
+fn rule_dump(table: &str) -> NfTablesMessage {
+    NfTablesMessage::GetRule(RuleMessage { attributes: vec![RuleAttribute::Table(table.to_owned())] })
 }
 
 /// The name and the attributes of each expression of a rule.
@@ -226,9 +239,6 @@ pub(super) fn expressions(rule: &Attributes) -> Vec<(String, Attributes)> {
     all.map(|each| (each.text(EXPRESSION_NAME).to_owned(), each.nested(EXPRESSION_DATA).unwrap_or_default()))
         .collect()
 }
-
-/// The canonical elements of a set.
-type Elements = BTreeSet<Vec<u8>>;
 
 fn sent_elements(additions: &[NfTablesMessage]) -> Elements {
     canonical::of_elements(&additions.iter().map(attributes).collect::<Vec<_>>())
@@ -266,24 +276,12 @@ pub(super) fn has(chain: ChainId<'_>, desired: impl Iterator<Item = Rule>) -> io
     Ok(desired.map(is_installed).collect())
 }
 
-/// Hashes the canonical form of chains, rules and sets.
-fn digest_of(chains: &[Attributes], rules: &[Attributes], sets: &[Elements]) -> String {
-    let mut all: Vec<_> =
-        chains.iter().map(canonical::of_chain).chain(rules.iter().map(canonical::of_rule)).collect();
-    for elements in sets {
-        all.push(elements.len().to_be_bytes().into());
-        all.extend(elements.iter().cloned());
-    }
-    let digest = digest(&SHA256, &all.concat());
-    data_encoding::HEXLOWER.encode(&digest.as_ref()[..DIGEST])
-}
-
 /// The digest of the rules in a netlink datagram; `None` if it cannot be parsed.
 #[cfg(feature = "decoders")]
 pub(crate) fn decode_digest(datagram: &[u8]) -> Option<String> {
     let mut rules = Vec::new();
     generic::read(datagram, &mut rules).ok()?;
-    (!rules.is_empty()).then(|| digest_of(&[], &rules, &[canonical::of_elements(&rules)]))
+    (!rules.is_empty()).then(|| canonical::digest(&[], &rules, &[canonical::of_elements(&rules)]))
 }
 
 fn name(table: &str) -> TableAttribute {

@@ -83,7 +83,7 @@ pub(super) fn of_expressions(rule: &Attributes) -> Vec<u8> {
 }
 
 /// The canonical form of each element in the messages of one set.
-pub(super) fn of_elements(messages: &[Attributes]) -> BTreeSet<Vec<u8>> {
+pub(super) fn of_elements(messages: &[Attributes]) -> Elements {
     let all =
         messages.iter().flat_map(|message| NlasIterator::new(get(message, ELEMENTS)).map_while(Result::ok));
     let canonical = all.map(|element| {
@@ -122,6 +122,22 @@ fn push(out: &mut Vec<u8>, kind: u16, value: &[u8]) {
     out.extend(kind.to_be_bytes());
     out.extend((value.len() as u32).to_be_bytes());
     out.extend(value);
+}
+
+/// The canonical elements of a set.
+pub(super) type Elements = BTreeSet<Vec<u8>>;
+
+/// Hashes the canonical form of chains, rules and sets.
+pub(super) fn digest(chains: &[Attributes], rules: &[Attributes], sets: &[Elements]) -> String {
+    /// Enough to detect a change.
+    const DIGEST_BYTES: usize = 8;
+    let mut all: Vec<_> = chains.iter().map(of_chain).chain(rules.iter().map(of_rule)).collect();
+    for elements in sets {
+        all.push(elements.len().to_be_bytes().into());
+        all.extend(elements.iter().cloned());
+    }
+    let digest = ring::digest::digest(&ring::digest::SHA256, &all.concat());
+    data_encoding::HEXLOWER.encode(&digest.as_ref()[..DIGEST_BYTES])
 }
 
 #[cfg(test)]

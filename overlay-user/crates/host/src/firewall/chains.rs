@@ -38,7 +38,7 @@ const EARLY_DNAT_PRIORITY: i32 = -110;
 /// Just before `filter`, so that the drops of other filter chains can be detected (`forward_stats`).
 const FORWARD_PRIORITY: i32 = -1;
 /// The first for NAT chains, because one that translates a connection hides it from the later ones.
-const COUNT_PRIORITY: i32 = -199;
+pub(super) const FIRST_NAT_PRIORITY: i32 = -199;
 /// Just before `srcnat`.
 const EARLY_SNAT_PRIORITY: i32 = 95;
 /// `srcnat`.
@@ -109,14 +109,13 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         (has_mesh, chain("mesh-output", base("nat", LocalOut, EARLY_DNAT_PRIORITY), nat::mesh_output(&mesh))),
         (ports, chain("prerouting", base("nat", PreRouting, DNAT_PRIORITY), nat::prerouting(rules))),
         (ports, chain("output", base("nat", LocalOut, DNAT_PRIORITY), nat::output(rules))),
-        unless_empty(chain("too-large", base("filter", LocalOut, 0), missed::count_too_large(rules))),
         (filters_input, chain(INPUT, base("filter", LocalIn, 0), input)),
         unless_empty(chain("hairpin", base("nat", LocalIn, SNAT_PRIORITY), nat::hairpin(interfaces))),
         (devices, chain(FORWARD, base("filter", Forward, FORWARD_PRIORITY), forward(rules))),
         unless_empty(chain("marks", base("filter", PostRouting, MARK_PRIORITY), to_mangled.collect())),
         unless_empty(chain(
             FORWARDED,
-            base("nat", PostRouting, COUNT_PRIORITY),
+            base("nat", PostRouting, FIRST_NAT_PRIORITY),
             forward_stats::count_forwarded(rules),
         )),
         unless_empty(chain("sources", base("nat", PostRouting, EARLY_SNAT_PRIORITY), nat::sources(rules))),
@@ -133,8 +132,7 @@ pub(super) fn chains(rules: &Rules) -> Vec<Chain> {
         (is_restricted, chain(mesh::FILTER, None, mesh::filter(interfaces))),
     ];
     let needed = chains.into_iter().filter_map(|(is_needed, chain)| is_needed.then_some(chain));
-    let is_logged = interfaces.iter().any(|iface| iface.logs_drops);
-    let needed = needed.map(|chain| if is_logged { drops::with_log(chain) } else { chain });
+    let needed = needed.map(|chain| drops::with_log(chain, interfaces));
     needed.chain(mangled.into_iter().map(|(_, own)| own)).collect()
 }
 
@@ -170,8 +168,7 @@ fn input(rules: &Rules) -> Vec<Rule> {
     let open = open.iter().map(|iface| Rule::new("any port of the host").iifname(&iface.device).accept());
     let others =
         others.iter().map(|iface| Rule::new("the host elsewhere").iifname(&iface.device).drop_counted());
-    let own = first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(open).chain(others);
-    own.chain(missed::count_broadcasts(rules)).collect()
+    first.chain(martians).chain(hosts).chain(allowed).chain(closed).chain(open).chain(others).collect()
 }
 
 /// Filters forwarded traffic.

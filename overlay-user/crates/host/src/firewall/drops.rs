@@ -8,11 +8,11 @@ use overlay_common::{DropReason, map::EVENT_FRAME_BYTES};
 use overlay_model::tables::Ifindex;
 
 use super::{
-    FirewallError,
+    FirewallError, Interface,
     attributes::Attributes,
     batch::{self, USERDATA},
     chains::Chain,
-    comment, forward_stats, none_if_missing, transit,
+    comment, forward_stats, none_if_missing, redirects, transit,
 };
 use crate::netlink::generic;
 
@@ -35,7 +35,8 @@ const PAYLOAD: u16 = 9;
 const PREFIX: u16 = 10;
 
 /// The reason of each drop rule, by its comment.
-const REASONS: [(&str, DropReason); 12] = [
+const REASONS: [(&str, DropReason); 13] = [
+    (redirects::NOT_REDIRECTED, DropReason::HostPort),
     ("martian", DropReason::HostPort),
     ("a port of the overlay", DropReason::HostPort),
     ("the host elsewhere", DropReason::HostPort),
@@ -54,8 +55,11 @@ pub(super) fn reason(comment: &str) -> Option<DropReason> {
     REASONS.iter().find(|(known, _)| *known == comment).map(|(_, reason)| *reason)
 }
 
-/// Makes the drop rules of a chain log their packets.
-pub(super) fn with_log(mut chain: Chain) -> Chain {
+/// Makes the drop rules of a chain log their packets, if the interfaces ask for that.
+pub(super) fn with_log(mut chain: Chain, interfaces: &[Interface]) -> Chain {
+    if !interfaces.iter().any(|iface| iface.logs_drops) {
+        return chain;
+    }
     for rule in &mut chain.rules {
         if let Some(reason) = reason(rule.comment) {
             rule.log_before_drop(GROUP, reason.name());

@@ -101,6 +101,11 @@ pub(super) enum Target {
 }
 
 impl Target {
+    /// Whether the target gives a connection one new destination.
+    pub(super) const fn is_dnat(&self) -> bool {
+        matches!(self, Self::Dnat | Self::Redirect)
+    }
+
     pub(super) fn chain(&self) -> Option<&str> {
         if let Self::Jump(chain) | Self::Goto(chain) = self { Some(chain) } else { None }
     }
@@ -175,8 +180,13 @@ impl Table {
         self.chains.borrow_mut().entry(name.to_owned()).or_insert_with(read).clone()
     }
 
-    pub(super) fn name(&self) -> &str {
-        &self.name
+    /// The targets of the rules in all chains.
+    pub(super) fn targets(&self) -> io::Result<Vec<Target>> {
+        let Some(family) = self.family else {
+            return Ok(self.chains.borrow().values().flatten().map(|rule| rule.target.clone()).collect());
+        };
+        let rules = batch::rules_in(family, &self.name)?;
+        Ok(rules.iter().map(|rule| nft::parse(rule, self.is_v4, &|_| None).target).collect())
     }
 
     /// The full name of the variant of iptables that has the table.

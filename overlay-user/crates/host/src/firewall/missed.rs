@@ -6,8 +6,6 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_common::{header::protocol, icmp};
-use overlay_model::cluster::Protocol;
 
 use super::{
     Interface, Rules, Translation,
@@ -24,12 +22,6 @@ const AT_IPV6_LOOPBACK: &str = "not published at ::1";
 const BEFORE_INPUT: &str = "to a backend on this host";
 const AFTER_INPUT: &str = "to a backend on this host, accepted";
 const FOREIGN_SOURCE: &str = "out, from another subnet";
-const TOO_LARGE: &str = "refuses a datagram for a published port";
-const BROADCAST: &str = "a broadcast for a published port";
-
-/// The offsets of the quoted packet's protocol in an ICMP and an ICMPv6 error.
-const QUOTED_PROTOCOL_V4: u32 = 8 + 9;
-const QUOTED_PROTOCOL_V6: u32 = 8 + 6;
 
 /// Those connections since the table was installed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,10 +35,6 @@ pub struct MissedConnections {
     pub to_host_backends: u64,
     /// A container sent them to external hosts with a source address outside its network, and our rules dropped them.
     pub with_foreign_source: u64,
-    /// The host refused these datagrams for a published port, because they exceed the network's MTU.
-    pub too_large: u64,
-    /// These broadcasts were for a published port, to which `docker-proxy` would relay them.
-    pub broadcasts: u64,
 }
 
 /// The rules for the `postrouting` hook. They miss the connections that kube-proxy or `portmap` has translated.
@@ -84,38 +72,6 @@ pub(super) fn count_foreign_sources(iface: &Interface) -> Option<Rule> {
     (iface.egress && !iface.pods).then(rule)
 }
 
-/// The UDP ports of the networks that stand in for Docker's bridge.
-fn udp_ports(rules: &Rules) -> impl Iterator<Item = &Translation> {
-    let subnets =
-        || rules.interfaces.iter().filter(|iface| iface.shares_ports).flat_map(|iface| &iface.subnets);
-    let all = rules.translations.iter().filter(|port| port.protocol == Protocol::Udp);
-    all.filter(move |port| subnets().any(|subnet| subnet.contains(&port.to.ip())))
-}
-
-/// The last rules for the `input` hook. DNAT applies only to the host's own addresses, and the kernel forwards no broadcast.
-pub(super) fn count_broadcasts(rules: &Rules) -> impl Iterator<Item = Rule> {
-    let everywhere = udp_ports(rules).filter(|port| port.address.is_none() && port.to.is_ipv4());
-    everywhere.map(|port| Rule::new(BROADCAST).broadcast().port(port.protocol, port.port).counted().accept())
-}
-
-/// The rules for the `output` hook. Docker's bridge has the LAN's MTU.
-///
-/// The host cannot clear DF and fragment instead: Linux 7.3 ignores a rule that changes DF (`nft_nh_write_ok_ip4`).
-pub(super) fn count_too_large(rules: &Rules) -> Vec<Rule> {
-    if udp_ports(rules).next().is_none() {
-        return Vec::new();
-    }
-    let errors = [
-        (protocol::ICMP, icmp::FRAGMENTATION_NEEDED, QUOTED_PROTOCOL_V4),
-        (protocol::ICMPV6, icmp::PACKET_TOO_BIG, QUOTED_PROTOCOL_V6),
-    ];
-    let count = |(number, kind, quoted): (u8, [u8; 2], u32)| {
-        let error = Rule::new(TOO_LARGE).protocol(number).bytes_at(0, &kind);
-        error.bytes_at(quoted, &[protocol::UDP]).was_translated().reply_direction().counted()
-    };
-    errors.map(count).into()
-}
-
 /// Finds the counters in a dump of our table.
 pub(super) fn read(installed: &[Attributes]) -> MissedConnections {
     let sum = |comment| -> u64 {
@@ -130,7 +86,5 @@ pub(super) fn read(installed: &[Attributes]) -> MissedConnections {
         at_ipv6_loopback: sum(AT_IPV6_LOOPBACK),
         to_host_backends: sum(BEFORE_INPUT).saturating_sub(sum(AFTER_INPUT)),
         with_foreign_source: sum(FOREIGN_SOURCE),
-        too_large: sum(TOO_LARGE),
-        broadcasts: sum(BROADCAST),
     }
 }

@@ -137,11 +137,6 @@ impl Rule {
         self.meta(MetaKey::Iif).compare(Operator::NotEqual, [0; 4])
     }
 
-    /// Matches packets that were sent to the link's broadcast address.
-    pub(super) fn broadcast(self) -> Self {
-        self.meta(MetaKey::PacketType).compare(Operator::Equal, [libc::PACKET_BROADCAST])
-    }
-
     /// Matches the next hop of the packet's route.
     pub(super) fn next_hop(self, gateway: Ipv4Addr) -> Self {
         const NFT_RT_NEXTHOP4: u32 = 1;

@@ -87,7 +87,7 @@ fn meets(inbound: &Connections<'_>, condition: &Condition) -> Match {
 }
 
 fn translating(steps: &[Step]) -> impl Iterator<Item = &Step> {
-    steps.iter().filter(|step| matches!(step.rule.target, Target::Dnat | Target::Redirect))
+    steps.iter().filter(|step| step.rule.target.is_dnat())
 }
 
 /// The conditions of a rule, and of the jumps to that rule.

@@ -56,10 +56,13 @@ fn bypassed(nat: &Table, rule: &Rule, at: NodePort) -> Option<Problem> {
     let code = match (rule.chain.as_str(), &rule.target) {
         // In other chains, `RETURN` leads back to Docker's rules.
         (_, Target::Accept) | ("PREROUTING" | INGRESS, Target::Return) => ProblemCode::RestrictionIgnored,
-        (_, Target::Dnat | Target::Redirect | Target::Netmap) if excludes_clients => {
-            ProblemCode::RestrictionIgnored
+        (_, target) if target.is_dnat() || *target == Target::Netmap => {
+            if excludes_clients {
+                ProblemCode::RestrictionIgnored
+            } else {
+                ProblemCode::OptionIgnored
+            }
         }
-        (_, Target::Dnat | Target::Redirect | Target::Netmap) => ProblemCode::OptionIgnored,
         _ => return None,
     };
     let message =

@@ -133,7 +133,7 @@ pub(super) fn gateway(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     })
 }
 
-fn mtu_of(metric: &RouteMetric) -> Option<u16> {
+pub(super) fn mtu_of(metric: &RouteMetric) -> Option<u16> {
     let RouteMetric::Mtu(mtu) = metric else { return None };
     // Zero means unset.
     u16::try_from(*mtu).ok().filter(|mtu| *mtu > 0)

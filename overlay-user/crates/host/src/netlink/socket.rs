@@ -90,6 +90,13 @@ impl Rtnl {
         Ok(Self::start(connection, handle))
     }
 
+    /// Like `open`. The kernel applies the fields of a dump request as filters.
+    pub(crate) fn open_filtering() -> Result<Self, RtnlError> {
+        let (mut connection, handle, _) = rtnetlink::new_connection()?;
+        connection.socket_mut().socket_mut().set_netlink_get_strict_chk(true)?;
+        Ok(Self::start(connection, handle))
+    }
+
     /// Connects through a socket that another process or thread created in its own namespace.
     ///
     /// Needs a tokio runtime.

@@ -28,15 +28,12 @@ problem_codes! {
     BridgeWithoutIpv6, "bridge_without_ipv6", Note,
         "a dual-stack Docker network uses Docker's gateway bridge, which has no IPv6; a server that trusts private addresses then trusts every IPv6 client",
         "create the network again with `driver_opts: { publish: \"true\" }`, which gives it IPv6 egress and keeps the clients' addresses";
-    DatagramTooLarge, "datagram_too_large", Note,
-        "in the last 5 minutes, the host has refused a UDP datagram for a published port with an ICMP error; the sender may fragment later datagrams, but that datagram is lost",
-        "keep the sender's packets within the network's MTU, which `overlay status` shows; or give the Docker network a subnet and no options, so that its ports have the LAN's MTU";
     BroadcastNotForwarded, "broadcast_not_forwarded", Note,
-        "in the last 5 minutes, a broadcast on the LAN was for a published UDP port, which gets only the datagrams for the host's own addresses",
-        "if the container needs the broadcasts, give its Docker network a subnet and no options, so that docker-proxy relays them; or attach the container to a macvlan network too";
-    RedirectDrops, "redirect_drops", Note,
-        "a REDIRECT rule of this host may match the IPv4 connections of containers; the kernel drops them, because the host has no address in their network",
-        "replace REDIRECT with DNAT to an address of this host; or keep the rule from matching the containers, as with `! -i ov-+`";
+        "in the last 5 minutes, the host has not relayed a broadcast for a published UDP port: a policy protects the container, a version before 0.5.0 has created its network, or the host already relays for 4096 senders",
+        "if the container needs the broadcasts, create an older network again; under a policy, attach the container to a macvlan network too";
+    RedirectDrops, "redirect_drops", Degraded,
+        "this host has a REDIRECT rule, and the agent cannot prepare the host's interface in a network for the redirected connections",
+        "correct the fault that the message names; or replace REDIRECT with DNAT to an address of this host";
     ProxyFull, "proxy_full", Degraded,
         "in the last minute, the agent has refused an IPv6 client of a published port, because it relays too many connections",
         "give the container's network `enable_ipv6: true`; its ports then serve IPv6 clients without the proxy";

@@ -6,12 +6,18 @@ use std::{
     os::fd::OwnedFd,
 };
 
-use overlay_host::host_ports::{Holder, Inode, Sockets, is_own_socket};
+use overlay_host::{
+    host_ports::{Holder, Inode, Sockets, is_own_socket},
+    proxy::Proxy,
+};
 use overlay_model::cluster::{Destination, EndpointId, NodeFrontend, Protocol, Translation};
 use overlay_probe::SOURCE_PORTS;
 use rustix::io::Errno;
 
-use crate::agent::edge::Reserve;
+use crate::agent::{
+    broadcasts::{Broadcasts, Target},
+    edge::Reserve,
+};
 
 /// Whether a packet could match both frontends.
 pub(super) fn overlap(one: &NodeFrontend, other: &NodeFrontend) -> bool {
@@ -88,13 +94,15 @@ struct Owner {
     to: Destination,
     /// `None` while the slot cannot be bound.
     socket: Option<OwnedFd>,
+    /// Relays the broadcasts that the socket receives.
+    proxy: Option<(Target, Proxy)>,
     /// The loopback addresses at which the port has had a server. It keeps them, and can bind them again after a restart.
     servers: BTreeSet<IpAddr>,
 }
 
 impl Owner {
     fn unbound(port: &NodeFrontend) -> Self {
-        Self { to: port.to.clone(), socket: None, servers: BTreeSet::new() }
+        Self { to: port.to.clone(), socket: None, proxy: None, servers: BTreeSet::new() }
     }
 }
 
@@ -131,6 +139,24 @@ impl PortTable {
         let desired: BTreeMap<Slot, &Destination> =
             ports.flat_map(|port| slots(port).map(|slot| (slot, &port.to))).collect();
         self.owners.retain(|slot, owner| desired.get(slot).is_some_and(|to| **to == owner.to));
+    }
+
+    pub(super) fn relay_broadcasts(&mut self, targets: &BTreeMap<u16, Target>, broadcasts: &Broadcasts) {
+        let is_listener = |slot: &Slot| slot.protocol == Protocol::Udp && slot.ip.is_unspecified();
+        for (slot, owner) in self.owners.iter_mut().filter(|(slot, _)| is_listener(slot)) {
+            let desired = targets.get(&slot.port).filter(|_| matches!(owner.to, Destination::Endpoint(_)));
+            owner.proxy.take_if(|(target, _)| desired != Some(target));
+            let (None, Some(socket), Some(&target)) = (&owner.proxy, &owner.socket, desired) else {
+                continue;
+            };
+            let capacity = broadcasts.capacity_for(target);
+            match socket.try_clone().and_then(|socket| Proxy::for_broadcasts(socket, target.to, capacity)) {
+                Ok(proxy) => owner.proxy = Some((target, proxy)),
+                Err(error) => {
+                    tracing::warn!(port = slot.port, %error, "cannot relay the broadcasts for a port");
+                }
+            }
+        }
     }
 
     /// Makes the next conflict read the host's sockets again.

@@ -83,8 +83,16 @@ impl Netfilter for FakeHost {
         true
     }
 
-    fn check_redirects(&self, _: &Rules) -> Vec<overlay_model::problem::Finding> {
-        Vec::new()
+    fn has_redirect_rule(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn has_redirected_replies(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn install_redirected_replies(&self, _: &[(String, IpAddr)]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn check_nat_rules(&self, _: &Rules, _: &str, _: &[IpAddr]) -> Vec<overlay_model::problem::Problem> {

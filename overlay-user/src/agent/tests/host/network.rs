@@ -19,9 +19,9 @@ use overlay_host::{
         anchor::{Anchor, AnchorError},
         container_end::ContainerEnd,
         foreign_routes::ForeignRoute,
-        host_routes::HostRoute,
+        host_routes::{HostRoute, RouteOptions, Routes},
         links::{DeviceAddress, Link, UnderlayLink},
-        socket::RtnlError,
+        socket::{RtnlError, Verb},
         veth::{Created, ReplyRoute, VethError, VethSpec},
         wireguard::{DEVICES, DeviceConfig, WireguardError},
     },
@@ -41,7 +41,7 @@ use overlay_model::{
 use super::{FakeHost, Kernel, NIC};
 use crate::agent::{
     edge::{HostNetwork, WireguardDevice},
-    endpoints::Binding,
+    endpoints::{Binding, Mtus},
     fixture,
 };
 
@@ -223,8 +223,14 @@ impl HostNetwork for FakeHost {
         Ok(())
     }
 
-    async fn set_mtu(&self, _: &Binding, port: Ifindex, mtu: u16) -> anyhow::Result<()> {
-        self.call()?.links.entry(port).and_modify(|link| link.mtu = mtu.into());
+    async fn set_mtus(&self, _: &Binding, port: Ifindex, mtus: Mtus) -> anyhow::Result<()> {
+        for link in self.call()?.links.values_mut() {
+            if link.ifindex == port {
+                link.mtu = mtus.port.into();
+            } else if link.peer == Some(port) {
+                link.mtu = mtus.interface.into();
+            }
+        }
         Ok(())
     }
 
@@ -236,6 +242,10 @@ impl HostNetwork for FakeHost {
     async fn restore_interface(&self, _: &Link, _: &VethSpec) -> Result<Vec<String>, VethError> {
         drop(self.veth_call()?);
         Ok(Vec::new())
+    }
+
+    async fn add_host_address(&self, _: Ifindex, _: IpAddr) -> Result<(), RtnlError> {
+        Ok(self.call().map(drop)?)
     }
 
     async fn remove_selected_addresses(
@@ -271,12 +281,12 @@ impl HostNetwork for FakeHost {
         anyhow::bail!("the fake host has no container namespaces")
     }
 
-    async fn host_routes(&self) -> Result<BTreeSet<HostRoute>, RtnlError> {
+    async fn host_routes(&self) -> Result<Routes, RtnlError> {
         Ok(self.call()?.routes.clone())
     }
 
-    async fn add_route(&self, route: HostRoute) -> Result<(), RtnlError> {
-        self.call()?.routes.insert(route);
+    async fn put_route(&self, route: HostRoute, options: RouteOptions, _: Verb) -> Result<(), RtnlError> {
+        self.call()?.routes.insert(route, options);
         Ok(())
     }
 

@@ -22,7 +22,7 @@ pub(super) async fn add_addresses(
 ) -> Result<Vec<IpNet>, VethError> {
     let mut missing = Vec::new();
     for ip in &spec.ips {
-        match add_address(rtnl, ifindex, *ip).await {
+        match add_address(rtnl, ifindex, *ip, AddressScope::Universe).await {
             Ok(added) => missing.extend(added),
             Err(error) if ip.addr().is_ipv6() && error.errno().is_some_and(is_ipv6_off) => {
                 return Err(VethError::Ipv6Off(*ip));
@@ -31,7 +31,7 @@ pub(super) async fn add_addresses(
         }
     }
     let link_local = IpNet::new_assert(spec.mac.link_local().into(), 64);
-    match add_address(rtnl, ifindex, link_local).await {
+    match add_address(rtnl, ifindex, link_local, AddressScope::Link).await {
         // The link-local address is optional if no IPv6 address was requested.
         Err(error) if error.errno().is_some_and(is_ipv6_off) || spec.mtu < MIN_IPV6_MTU => {
             tracing::debug!(%error, "the endpoint has no link-local address");
@@ -46,9 +46,15 @@ pub(super) fn is_ipv6_off(errno: Errno) -> bool {
 }
 
 /// Sets an address, and returns it if it is new.
-async fn add_address(rtnl: &Rtnl, ifindex: Ifindex, ip: IpNet) -> Result<Option<IpNet>, RtnlError> {
+pub(super) async fn add_address(
+    rtnl: &Rtnl,
+    ifindex: Ifindex,
+    ip: IpNet,
+    scope: AddressScope,
+) -> Result<Option<IpNet>, RtnlError> {
     let mut message = AddressMessage::default();
     message.header.index = ifindex.0;
+    message.header.scope = scope;
     message.header.prefix_len = ip.prefix_len();
     message.attributes = vec![AddressAttribute::Local(ip.addr()), AddressAttribute::Address(ip.addr())];
     match ip {
@@ -59,11 +65,8 @@ async fn add_address(rtnl: &Rtnl, ifindex: Ifindex, ip: IpNet) -> Result<Option<
                 message.attributes.push(AddressAttribute::Broadcast(net.broadcast()));
             }
         }
-        IpNet::V6(net) => {
+        IpNet::V6(_) => {
             message.header.family = AddressFamily::Inet6;
-            if net.addr().is_unicast_link_local() {
-                message.header.scope = AddressScope::Link;
-            }
             // The cluster already prevents duplicates; DAD would only delay the endpoint.
             message.header.flags = AddressHeaderFlags::Nodad;
             message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));

@@ -1,14 +1,22 @@
 //! Repairs the host's own interface in a network. Network managers remove addresses and routes that they do not know.
 
+use std::net::IpAddr;
+
 use netlink_packet_route::{
     RouteNetlinkMessage,
+    address::AddressScope,
     link::{LinkAttribute, LinkMessage},
 };
+use overlay_model::tables::Ifindex;
 
 use super::{
-    super::{Host, links::Link, socket::Verb},
+    super::{
+        Host,
+        links::Link,
+        socket::{RtnlError, Verb},
+    },
     VethError, VethSpec,
-    addresses::add_addresses,
+    addresses::{add_address, add_addresses},
     autoconf::ignore_advertisements,
     error::failed,
     link_up,
@@ -16,6 +24,11 @@ use super::{
 };
 
 impl Host {
+    /// Gives the interface an address of host scope, unless it has that address.
+    pub async fn add_host_address(&self, device: Ifindex, ip: IpAddr) -> Result<(), RtnlError> {
+        add_address(&self.rtnl, device, ip.into(), AddressScope::Host).await.map(drop)
+    }
+
     /// Restores the interface's original settings and returns those that had drifted. Foreign addresses and routes
     /// stay.
     pub async fn restore_interface(&self, link: &Link, spec: &VethSpec) -> Result<Vec<String>, VethError> {

@@ -1,4 +1,4 @@
-//! The part for the IPv6 clients of Docker's published ports.
+//! The part for the IPv6 clients and the broadcasts of Docker's published ports.
 
 use async_trait::async_trait;
 use overlay_model::problem::ExtendedCode;
@@ -7,15 +7,15 @@ use super::{
     Agent,
     part::{Due, Part, Update},
 };
-use crate::agent::ipv6_ports::targets;
+use crate::agent::{broadcasts, ipv6_ports};
 
 /// Opens and closes the proxies.
-pub(super) struct Ipv6Proxies;
+pub(super) struct Proxies;
 
 #[async_trait]
-impl Part for Ipv6Proxies {
+impl Part for Proxies {
     fn name(&self) -> &'static str {
-        "the ports for IPv6 clients"
+        "the proxies of published ports"
     }
 
     fn observe(&self, update: Update, _: &mut Agent) -> Due {
@@ -25,9 +25,12 @@ impl Part for Ipv6Proxies {
 
     async fn sync(&self, agent: &mut Agent) {
         let Some(cluster) = agent.state.cluster() else { return };
-        let desired = targets(cluster, agent.endpoints.bindings(), &agent.dns.sandboxes.all());
+        let desired = ipv6_ports::targets(cluster, agent.endpoints.bindings(), &agent.dns.sandboxes.all());
         agent.ipv6_ports.sync(desired).await;
         agent.health.update(ExtendedCode::ProxyFull, agent.ipv6_ports.check_capacity());
+        let desired = broadcasts::targets(cluster, agent.endpoints.bindings(), &agent.new_networks);
+        agent.firewall.ports_mut().relay_broadcasts(&desired, &agent.broadcasts);
+        agent.health.update(ExtendedCode::BroadcastNotForwarded, agent.broadcasts.check_refusals());
     }
 
     async fn audit(&self, agent: &mut Agent) {
