@@ -19,7 +19,7 @@ use overlay_model::{
     tables::{Anchors, Ifindex, state::State},
 };
 
-use super::{Endpoints, Mtus};
+use super::{Binding, Endpoints, Mtus};
 use crate::agent::{
     edge::HostNetwork,
     health::Health,
@@ -120,6 +120,14 @@ impl Endpoints {
         result
     }
 
+    /// Whether the port of a host's interface lacks its larger MTU. A pair is created with one MTU for both ends.
+    pub(in crate::agent) fn lacks_port_mtu(&self, state: &State) -> bool {
+        self.bindings.of_host().any(|(id, binding)| {
+            desired_mtus(id, binding, state)
+                .is_some_and(|mtus| mtus.port != mtus.interface && self.mtus.get(id) != Some(&mtus))
+        })
+    }
+
     /// Gives both ends of each device pair the MTUs for its network's current MTU.
     pub(in crate::agent) async fn sync_mtus(
         &mut self,
@@ -137,14 +145,7 @@ impl Endpoints {
         };
         let mut failed = None;
         for (id, binding) in self.bindings.iter() {
-            let desired = state.cluster().and_then(|cluster| {
-                let network = cluster.networks.get(cluster.endpoints.get(id)?.network.as_str())?;
-                let mtu = state.mtu(&network.name)?;
-                Some(Mtus {
-                    interface: mtu,
-                    port: if binding.is_host() { host_port_mtu(network, mtu) } else { mtu },
-                })
-            });
+            let desired = desired_mtus(id, binding, state);
             let link = state.bound(id).and_then(|ifindex| links.get(&ifindex));
             let (Some(mtus), Some(port)) = (desired, link) else { continue };
             let mtu = mtus.interface;
@@ -178,6 +179,13 @@ impl Endpoints {
         }
         health.set(ProblemCode::Mtu, failed);
     }
+}
+
+fn desired_mtus(id: &EndpointId, binding: &Binding, state: &State) -> Option<Mtus> {
+    let cluster = state.cluster()?;
+    let network = cluster.networks.get(cluster.endpoints.get(id)?.network.as_str())?;
+    let mtu = state.mtu(&network.name)?;
+    Some(Mtus { interface: mtu, port: if binding.is_host() { host_port_mtu(network, mtu) } else { mtu } })
 }
 
 /// Whether this is an IPv4 link-local address as a DHCP client configures one (RFC 3927), and not one of a network.

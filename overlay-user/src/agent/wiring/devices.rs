@@ -52,8 +52,11 @@ impl Part for Mtus {
         "MTUs"
     }
 
-    fn observe(&self, update: Update, _: &mut Agent) -> Due {
-        Due::Now.when(update == Update::Tables)
+    fn observe(&self, update: Update, agent: &mut Agent) -> Due {
+        Due::Now.when(
+            update == Update::Tables
+                || update == Update::Bindings && agent.endpoints.lacks_port_mtu(&agent.state),
+        )
     }
 
     async fn sync(&self, agent: &mut Agent) {

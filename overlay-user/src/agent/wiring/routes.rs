@@ -26,7 +26,8 @@ impl Part for Routes {
         if may_wait {
             Due::Soon.when(update == Update::Bindings)
         } else {
-            Due::Now.when(update.changes_state())
+            // The routes' MTUs follow those of the devices, which change after the tables.
+            Due::Now.when(update.changes_state() || update == Update::Tables)
         }
     }
 

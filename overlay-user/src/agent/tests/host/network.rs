@@ -68,7 +68,7 @@ impl FakeHost {
         let host_ifindex = kernel.device(&spec.host_name).ifindex;
         let peer = is_host.then(|| {
             let end = kernel.device(&spec.container_name);
-            (end.mac, end.peer) = (Some(spec.mac), Some(host_ifindex));
+            (end.mac, end.mtu, end.peer) = (Some(spec.mac), spec.mtu.into(), Some(host_ifindex));
             end.ifindex
         });
         let port = kernel.device(&spec.host_name);
