@@ -29,8 +29,9 @@ const SLOW_PROG: [&str; 2] =
 /// The docker modules that CI runs.
 const CI_DOCKER: [&str; 5] =
     ["differential::", "plain::", "protection::", "publish::the_ports", "reachability::"];
-/// A slow test in those modules. The bridge differential also checks the host's connections in each network.
-const SLOW_DOCKER: &str = "plain::several_networks::";
+/// The slowest tests in those modules. The bridge differential also checks the host's connections in each network, and the driver's
+/// unit tests check what becomes of each option.
+const SLOW_DOCKER: [&str; 2] = ["plain::requests::", "plain::several_networks::"];
 /// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
 const SWITCHES: [(&str, &str); 2] = [("OVERLAY_TEST_UNDERLAY_MODE", "xdp"), ("OVERLAY_TEST_ROUTING", "auto")];
 /// A sample of isolation, anti-spoofing and published ports.
@@ -185,7 +186,7 @@ impl Selection {
             (Self::Rest, Tier::Netns) => Filters::skip(&QUICK_NETNS),
             (Self::Quick, Tier::Peer) => Filters::only(&QUICK_PEER),
             (Self::Rest, Tier::Peer) => Filters::skip(&QUICK_PEER),
-            (Self::Rest, Tier::Docker) => Filters { skip: vec![SLOW_DOCKER], ..Filters::only(&CI_DOCKER) },
+            (Self::Rest, Tier::Docker) => Filters { skip: SLOW_DOCKER.into(), ..Filters::only(&CI_DOCKER) },
             (_, Tier::Sim) => Filters::only(&[sim::TEST]),
             _ => Filters::default(),
         }
