@@ -4,6 +4,7 @@
 //! isolated until its service has a policy, so it does not matter whether the task or the policy arrives first.
 
 mod plan;
+mod relabelled;
 #[cfg(test)]
 mod tests;
 
@@ -17,8 +18,11 @@ use anyhow::Result;
 use overlay_model::problem::{Problem, ProblemCode};
 use overlay_util::words::quoted;
 
-use self::plan::{Plan, Swarm, refusal};
 pub(crate) use self::plan::{forwarded_queries, is_audited, is_like_rule_label, read_rules};
+use self::{
+    plan::{Plan, Swarm, refusal},
+    relabelled::Relabelled,
+};
 use crate::{
     agent::{AgentApi, AgentError},
     driver::Driver,
@@ -34,18 +38,10 @@ const NOTE_TIME: Duration = Duration::from_mins(5);
 pub(super) struct Policies {
     /// When each network was last in `Plan::unguarded`.
     unguarded_at: BTreeMap<String, Instant>,
-    /// The view whose labels were last applied.
-    applied: Option<Arc<SwarmView>>,
+    relabelled: Relabelled,
 }
 
 impl Policies {
-    /// Whether a service was in a network before it got its labels, so that its tasks did not start with them.
-    fn is_relabelled(&self, service: &str, network: &str, view: &SwarmView) -> bool {
-        let before = self.applied.as_ref().and_then(|applied| applied.services.specs.get(service));
-        let specs = before.zip(view.services.specs.get(service));
-        specs.is_some_and(|(before, now)| before.networks.contains(network) && before.labels != now.labels)
-    }
-
     fn notes(&mut self, unguarded: &BTreeSet<&str>, now: Instant) -> impl Iterator<Item = Problem> {
         self.unguarded_at.extend(unguarded.iter().map(|name| ((*name).to_owned(), now)));
         self.unguarded_at.retain(|_, at| now < *at + NOTE_TIME);
@@ -62,6 +58,8 @@ impl Job for Policies {
 
     async fn run<A: AgentApi>(&mut self, driver: &Driver<A>, turn: &mut Turn<SwarmView>) -> Result<Next> {
         let view = Arc::clone(&turn.view);
+        // A request that times out may still take effect, so the labels are recorded before the first request.
+        self.relabelled.observe(&view);
         let mut networks = Networks::clone(&view.networks);
         // The engine does not list the swarm's own `host` and `bridge`.
         for id in view.services.specs.values().flat_map(|service| &service.networks) {
@@ -78,7 +76,7 @@ impl Job for Policies {
         self.unguarded_at
             .retain(|name, _| networks.values().any(|it| it.name == *name && !it.options.policy));
         let started =
-            unguarded.iter().filter(|(service, network)| !self.is_relabelled(service, network, &view));
+            unguarded.iter().filter(|(service, network)| !self.relabelled.contains(service, network));
         let unguarded = started.filter_map(|(_, id)| Some(networks.get(id)?.name.as_str())).collect();
         problems.extend(self.notes(&unguarded, Instant::now()));
         if stale.iter().any(|policy| policy.text.has_rules()) {
@@ -115,7 +113,6 @@ impl Job for Policies {
             }
         }
         turn.report(problems);
-        self.applied = Some(view);
         Ok(if self.unguarded_at.is_empty() { Next::OnChange } else { Next::After(RESYNC_INTERVAL) })
     }
 }

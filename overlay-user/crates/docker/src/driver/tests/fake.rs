@@ -35,6 +35,8 @@ pub(super) struct State {
     pub(super) add_delay: Option<Duration>,
     /// The number of further deletions of endpoints that take effect, but whose reply times out.
     pub(super) failing_deletes: usize,
+    /// Whether the writes of policies take effect, but their replies time out.
+    pub(super) has_late_replies: bool,
     pub(super) leased: usize,
     /// The ports that were last published, by endpoint.
     pub(super) ports: BTreeMap<String, Vec<PortPublish>>,
@@ -146,6 +148,10 @@ fn service_info(id: &str, put: &ServicePut) -> ServiceInfo {
         rev: put.rev,
         why: None,
     }
+}
+
+fn timed_out() -> AgentError {
+    AgentError::Unavailable("the request timed out".into())
 }
 
 fn found<T>(object: Option<T>) -> Result<T, AgentError> {
@@ -327,8 +333,9 @@ impl AgentApi for Arc<Fake> {
     }
 
     async fn put_policy(&self, create: &PolicyCreate) -> Result<(), AgentError> {
-        self.available()?.policies.insert(create.name.clone(), create.clone());
-        Ok(())
+        let mut state = self.available()?;
+        state.policies.insert(create.name.clone(), create.clone());
+        if state.has_late_replies { Err(timed_out()) } else { Ok(()) }
     }
 
     async fn delete_policy(&self, name: &str) -> Result<(), AgentError> {
@@ -345,7 +352,7 @@ impl AgentApi for Arc<Fake> {
         state.labels.remove(id);
         if let Some(left) = state.failing_deletes.checked_sub(1) {
             state.failing_deletes = left;
-            return Err(AgentError::Unavailable("the request timed out".into()));
+            return Err(timed_out());
         }
         if state.endpoints.len() == count { Err(AgentError::Missing("no endpoint".into())) } else { Ok(()) }
     }

@@ -187,6 +187,32 @@ fn a_listing_that_ends_after_the_engines_exit_is_discarded() -> Result<()> {
     check(Scope::Cluster, steps, None)
 }
 
+/// The control is a service whose first tasks start with the label.
+#[tokio::test(start_paused = true)]
+async fn a_label_on_running_tasks_is_not_noted_as_late_whichever_replies_time_out() -> Result<()> {
+    let notes = async |has_rules, steps: Vec<Step>| {
+        let mut host = Host::new(Scope::Swarm, None)?;
+        let deploy = Step::Deploy("db", Spec { networks: [1].into(), has_rules, ..Spec::default() });
+        let wait = || Step::Wait(RESYNC_INTERVAL);
+        host.run([Step::Driver(true), Step::CreateNetwork(1), deploy, wait()]).await?;
+        host.run(steps.into_iter().chain([Step::LateReplies(false), wait()])).await?;
+        let codes = host.agent.state().notes.iter().map(|note| note.code.clone()).collect::<Vec<_>>();
+        anyhow::Ok(codes)
+    };
+    assert_eq!(notes(true, Vec::new()).await?, ["policy_late"]);
+    for late_writes in 0..8 {
+        for pause in [300, 700, 3000].map(Duration::from_millis) {
+            let relabel = |(index, has_rules)| {
+                let is_late = late_writes >> index & 1 == 1;
+                [Step::LateReplies(is_late), Step::Relabel("db", has_rules), Step::Wait(pause)]
+            };
+            let steps: Vec<_> = [true, false, true].into_iter().enumerate().flat_map(relabel).collect();
+            assert_eq!(notes(false, steps.clone()).await?, [""; 0], "{steps:?}");
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn a_vip_lasts_as_long_as_its_tasks() -> Result<()> {
     let before = Spec { networks: [0, 1].into(), has_vip: true, ..Spec::default() };

@@ -38,12 +38,16 @@ pub(super) enum Step {
     Deploy(Name, Spec),
     /// Replaces all tasks of a service by this many.
     Replace(Name, u8),
+    /// Adds or removes the policy label of a service, which replaces no task.
+    Relabel(Name, bool),
     RemoveService(Name),
     Lead(bool),
     LoseCalls(u8),
     Latency(Duration),
     Driver(bool),
     Agent(bool),
+    /// Whether the agent's replies to the writes of policies time out.
+    LateReplies(bool),
     RestartEngine,
     Wait(Duration),
 }
@@ -112,6 +116,11 @@ impl Host {
             Step::Container(name, action) => accept_outage(self.act(name, action).await)?,
             Step::Deploy(name, spec) => self.deploy(name, spec).await,
             Step::Replace(name, count) => self.replace_tasks(name, usize::MAX, count),
+            Step::Relabel(name, has_rules) => {
+                let mut state = self.docker.state();
+                state.services.entry(name).and_modify(|service| service.spec.has_rules = has_rules);
+                state.emit(Kind::SERVICE);
+            }
             Step::RemoveService(name) => {
                 self.docker.state().services.remove(name);
                 self.docker.state().emit(Kind::SERVICE);
@@ -122,6 +131,7 @@ impl Host {
             Step::Driver(true) => self.start_driver().await?,
             Step::Driver(false) => self.stop_driver(),
             Step::Agent(is_up) => self.agent.state().is_unavailable = !is_up,
+            Step::LateReplies(is_late) => self.agent.state().has_late_replies = is_late,
             Step::RestartEngine => self.restart_engine().await?,
             Step::Wait(pause) => return Ok(pause),
         }
