@@ -35,6 +35,7 @@ mod large_datagrams;
 mod multicast;
 pub(crate) mod preflight;
 mod presence;
+mod proxies;
 mod reconciler;
 mod recovery;
 mod redirects;

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddrV4},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use overlay_host::proxy::Capacity;
@@ -15,7 +15,10 @@ use overlay_model::{
     problem::{ExtendedCode, Finding},
 };
 
-use super::{endpoints::Bindings, health::WatchedCounter, ipv6_ports::needs_client_address};
+use super::{
+    endpoints::Bindings,
+    proxies::{WatchedCapacity, needs_client_address},
+};
 
 /// How long a refused broadcast is reported.
 const REFUSAL_TIME: Duration = Duration::from_mins(5);
@@ -28,23 +31,31 @@ pub(super) struct Target {
     is_refused: bool,
 }
 
+/// A port that has no proxy, so that its broadcasts are lost without being counted.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Unrelayed {
+    pub(super) port: u16,
+    pub(super) why: String,
+}
+
 /// The flows of all proxies for broadcasts.
 #[derive(Default)]
-pub(super) struct Broadcasts {
-    capacity: Capacity,
-    refused: WatchedCounter,
-}
+pub(super) struct Broadcasts(WatchedCapacity);
 
 impl Broadcasts {
     pub(super) fn capacity_for(&self, target: Target) -> Capacity {
-        if target.is_refused { self.capacity.closed() } else { self.capacity.clone() }
+        if target.is_refused { self.0.capacity.closed() } else { self.0.capacity.clone() }
     }
 
-    /// The note if a proxy has lately refused a broadcast.
-    pub(super) fn check_refusals(&mut self) -> Option<Finding> {
-        let is_recent = self.refused.observe(self.capacity.refused(), Instant::now(), REFUSAL_TIME);
-        let message = "this host has not relayed a broadcast for a published UDP port: a policy protects the container, an earlier version has created its network, or the host has too many senders";
-        is_recent.then(|| Finding::new(ExtendedCode::BroadcastNotForwarded, message))
+    /// The note if a port has no proxy, or if a proxy has lately refused a broadcast.
+    pub(super) fn check(&mut self, unrelayed: Option<Unrelayed>) -> Option<Finding> {
+        let refusal = self.0.has_refused(REFUSAL_TIME).then(|| {
+            "this host has not relayed a broadcast for a published UDP port: a policy protects the container, an earlier version has created its network, or the host has too many senders".to_owned()
+        });
+        let message = unrelayed.map(|Unrelayed { port, why }| {
+            format!("this host cannot relay the broadcasts for the published port {port}/udp: {why}")
+        });
+        Some(Finding::new(ExtendedCode::BroadcastNotForwarded, message.or(refusal)?))
     }
 }
 
@@ -52,13 +63,14 @@ impl Broadcasts {
 ///
 /// A relayed broadcast comes from the host, and bypasses the chain `FORWARD`. So a container that a policy protects gets none. Nor does
 /// a network of an earlier version, which is not among `new_networks`, because its firewall rules were written without the proxy in mind.
+/// Podman binds its containers' ports itself, and its own bridge relays no broadcast either.
 pub(super) fn targets(
     cluster: &Cluster,
     bindings: &Bindings,
     new_networks: &BTreeSet<String>,
 ) -> BTreeMap<u16, Target> {
     let mut targets = BTreeMap::new();
-    for (id, binding) in bindings.iter() {
+    for (id, binding) in bindings.iter().filter(|(id, _)| !bindings.is_attachment(id)) {
         let ports =
             binding.ports.iter().filter(|port| port.protocol == Protocol::Udp && port.address.is_none());
         let is_like_bridge = || cluster.networks.get(id.network()).is_some_and(|network| network.publish);
@@ -78,7 +90,10 @@ pub(super) fn targets(
 
 #[cfg(test)]
 mod tests {
-    use overlay_model::cluster::EndpointPort;
+    use overlay_model::cluster::{
+        EndpointPort,
+        policy::{Policy, STARTING_LABEL, Selector},
+    };
 
     use super::*;
     use crate::agent::{endpoints::Binding, fixture};
@@ -102,8 +117,17 @@ mod tests {
 
         cluster.networks.get_mut("blue").expect("a network").publish = true;
         let to = SocketAddrV4::new([10, 1, 0, 1].into(), 514);
-        for (new_networks, is_refused) in [(new, false), (BTreeSet::new(), true)] {
-            assert_eq!(targets(&cluster, &bindings, &new_networks), [(1, Target { to, is_refused })].into());
+        for (new_networks, is_refused) in [(&new, false), (&BTreeSet::new(), true)] {
+            assert_eq!(targets(&cluster, &bindings, new_networks), [(1, Target { to, is_refused })].into());
+        }
+
+        // In a network with policies, a container gets no broadcast until its labels are known.
+        cluster.policies.insert("starting:blue".into(), Policy::isolating("blue", Selector::Unidentified));
+        for (labels, is_refused) in [(Vec::new(), false), (vec![STARTING_LABEL.to_owned()], true)] {
+            let mut endpoint = cluster.endpoints.get(&fixture::endpoint()).expect("an endpoint").clone();
+            endpoint.labels = labels;
+            cluster.endpoints.insert(fixture::endpoint(), endpoint);
+            assert_eq!(targets(&cluster, &bindings, &new), [(1, Target { to, is_refused })].into());
         }
     }
 }

@@ -46,18 +46,16 @@ pub(super) struct HostAttempts {
 
 impl HostAttempts {
     pub(super) fn sync(&mut self, state: &State, sources: &GatewaySources, kernel: &dyn Netfilter) {
-        let remote_ports = state.remote_servers();
+        let (ports, first_unwatched) = watched_ports(state.remote_servers().into_keys());
         let desired = Watched {
             addresses: unreachable(state, sources),
             bridges: state.underlay().map_or_default(|underlay| underlay.container_bridges.clone()),
-            ports: remote_ports.keys().copied().take(MAX_PORTS).collect(),
+            ports,
         };
         if desired == self.watched {
             return;
         }
-        if let Some(first) =
-            remote_ports.keys().nth(MAX_PORTS).filter(|_| desired.ports != self.watched.ports)
-        {
+        if let Some(first) = first_unwatched.filter(|_| desired.ports != self.watched.ports) {
             tracing::warn!(%first, "status watches the host's connections to only {MAX_PORTS} ports of other hosts");
         }
         // The old table's counts would be lost.
@@ -119,6 +117,11 @@ impl HostAttempts {
     }
 }
 
+/// The ports that the table has room for, and the first of the others.
+fn watched_ports(mut sorted: impl Iterator<Item = NodePort>) -> (BTreeSet<NodePort>, Option<NodePort>) {
+    (sorted.by_ref().take(MAX_PORTS).collect(), sorted.next())
+}
+
 /// Keeps only the counters with these keys, and prepares them for a new table, which counts from 0.
 fn restart<K: Ord>(counters: &mut BTreeMap<K, WatchedCounter>, keys: impl Iterator<Item = K>) {
     let kept = keys.map(|key| {
@@ -164,4 +167,20 @@ fn unreachable(state: &State, sources: &GatewaySources) -> Addresses {
         (network.name.clone(), remote.copied().collect::<BTreeSet<_>>())
     });
     addresses.filter(|(_, ips)| !ips.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_model::cluster::Protocol;
+
+    use super::*;
+
+    #[test]
+    fn the_first_port_beyond_the_limit_is_named() {
+        let tcp = |port| NodePort { port, protocol: Protocol::Tcp };
+        for (count, first_unwatched) in [(256, None), (257, Some(tcp(257)))] {
+            let watched = (1..=256).map(tcp).collect();
+            assert_eq!(watched_ports((1..=count).map(tcp)), (watched, first_unwatched));
+        }
+    }
 }

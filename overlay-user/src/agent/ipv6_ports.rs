@@ -6,17 +6,21 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::{IpAddr, SocketAddrV4},
     path::PathBuf,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use overlay_dns::Sandbox;
-use overlay_host::proxy::{Capacity, MAX_FLOWS, Proxy};
+use overlay_host::proxy::{MAX_FLOWS, Proxy};
 use overlay_model::{
-    cluster::{Cluster, Endpoint, NodePort, Protocol},
+    cluster::{Cluster, NodePort, Protocol},
     problem::{ExtendedCode, Finding},
 };
 
-use super::{dns::in_networks_without_subnet, endpoints::Bindings, health::WatchedCounter};
+use super::{
+    dns::in_networks_without_subnet,
+    endpoints::Bindings,
+    proxies::{WatchedCapacity, needs_client_address},
+};
 
 /// How long a refused client is reported.
 const REFUSAL_TIME: Duration = Duration::from_mins(1);
@@ -27,8 +31,7 @@ type Targets = BTreeMap<NodePort, SocketAddrV4>;
 #[derive(Default)]
 pub(super) struct Ipv6Ports {
     proxies: BTreeMap<NodePort, (SocketAddrV4, Proxy)>,
-    capacity: Capacity,
-    refused: WatchedCounter,
+    flows: WatchedCapacity,
 }
 
 impl Ipv6Ports {
@@ -41,7 +44,7 @@ impl Ipv6Ports {
         for (at, target) in desired {
             // The host may lack IPv6, or have a server on the port. `status` notes a port without a proxy.
             if let Entry::Vacant(free) = self.proxies.entry(at)
-                && let Ok(proxy) = Proxy::open(at, target, self.capacity.clone())
+                && let Ok(proxy) = Proxy::open(at, target, self.flows.capacity.clone())
             {
                 free.insert((target, proxy));
             }
@@ -50,11 +53,10 @@ impl Ipv6Ports {
 
     /// The problem if the proxies have lately refused a client.
     pub(super) fn check_capacity(&mut self) -> Option<Finding> {
-        let is_recent = self.refused.observe(self.capacity.refused(), Instant::now(), REFUSAL_TIME);
         let message = format!(
             "published ports refuse IPv6 clients: this host already relays {MAX_FLOWS} of their connections"
         );
-        is_recent.then(|| Finding::new(ExtendedCode::ProxyFull, message))
+        self.flows.has_refused(REFUSAL_TIME).then(|| Finding::new(ExtendedCode::ProxyFull, message))
     }
 
     pub(super) fn serves(&self, protocol: Protocol, port: u16) -> bool {
@@ -79,11 +81,4 @@ pub(super) fn targets(
         }
     }
     targets
-}
-
-/// Whether a policy may deny some clients. It would take every client of the proxy for the host.
-pub(super) fn needs_client_address(cluster: &Cluster, server: &Endpoint) -> bool {
-    let mut enforced = cluster.policies.values().filter(|policy| !policy.audit);
-    cluster.has_ingress_rules(server)
-        || enforced.any(|policy| policy.denies() && !policy.egress.deny.is_empty())
 }

@@ -25,7 +25,7 @@ use rustix::io::Errno;
 pub(in crate::agent) use self::endpoint::{local_endpoint, parse_request};
 use self::table::{Conflict, PortTable};
 use crate::agent::{
-    broadcasts::{Broadcasts, Target},
+    broadcasts::{Broadcasts, Target, Unrelayed},
     edge::{Netfilter, Reserve},
     endpoints::Bindings,
     health::Health,
@@ -104,13 +104,13 @@ impl HostPorts {
         self.table.has_any(id)
     }
 
-    /// Relays the broadcasts for these UDP ports, and for no others.
+    /// Relays the broadcasts for these UDP ports, and for no others. Returns the first port that gets no proxy.
     pub(in crate::agent) fn relay_broadcasts(
         &mut self,
         targets: &BTreeMap<u16, Target>,
         broadcasts: &Broadcasts,
-    ) {
-        self.table.relay_broadcasts(targets, broadcasts);
+    ) -> Option<Unrelayed> {
+        self.table.relay_broadcasts(targets, broadcasts)
     }
 
     /// The ports that stay with another owner.

@@ -29,8 +29,8 @@ impl Part for Proxies {
         agent.ipv6_ports.sync(desired).await;
         agent.health.update(ExtendedCode::ProxyFull, agent.ipv6_ports.check_capacity());
         let desired = broadcasts::targets(cluster, agent.endpoints.bindings(), &agent.new_networks);
-        agent.firewall.ports_mut().relay_broadcasts(&desired, &agent.broadcasts);
-        agent.health.update(ExtendedCode::BroadcastNotForwarded, agent.broadcasts.check_refusals());
+        let unrelayed = agent.firewall.ports_mut().relay_broadcasts(&desired, &agent.broadcasts);
+        agent.health.update(ExtendedCode::BroadcastNotForwarded, agent.broadcasts.check(unrelayed));
     }
 
     async fn audit(&self, agent: &mut Agent) {

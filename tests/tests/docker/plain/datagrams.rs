@@ -21,6 +21,7 @@ use crate::cli::{status_field, wait_reported};
 
 const PORT: u16 = 5140;
 const TARGET: u16 = 514;
+const CODE: &str = "broadcast_not_forwarded";
 /// How long a datagram may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -35,6 +36,7 @@ fn a_datagram_arrives_or_is_noted() -> Result<()> {
             ("stopped_agent", stopped_agent),
             ("explained", explained),
             ("broadcast", broadcast),
+            ("beside_a_server", beside_a_server),
             ("protected", protected),
         ],
     )
@@ -149,9 +151,20 @@ fn broadcast(site: &ComposeLab) -> Result<()> {
     Ok(())
 }
 
+/// A server at a loopback address keeps the agent from binding the port. Docker's bridge would refuse the container.
+fn beside_a_server(site: &ComposeLab) -> Result<()> {
+    let host = site.engine(0)?;
+    let local_server = host.netns.bind_udp((Ipv4Addr::LOCALHOST, PORT))?;
+    let server = serve(site, CREATE)?;
+    wait_delivered(site, &server, host.address.into(), 1)?;
+    site.reports(0, &format!("cannot relay the broadcasts for the published port {PORT}/udp"))?;
+    drop(local_server);
+    wait_delivered(site, &start_server(site, "")?, lan_broadcast(site)?, 1)?;
+    wait_reported(host, "notes", &[])
+}
+
 /// A policy could not tell the sender of a relayed broadcast from the host.
 fn protected(site: &ComposeLab) -> Result<()> {
-    const CODE: &str = "broadcast_not_forwarded";
     let host = site.engine(0)?;
     site.sh(0, &format!("{CREATE} logs"))?;
     let server = start_server(site, &format!("-l 'overlay.allow-from=10.77.0.0/24 {TARGET}/udp'"))?;

@@ -3,16 +3,26 @@
 use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::{
-    NfTablesMessage, SetAttribute, SetDescription, SetFlags, SetMessage,
+    InetHookNumber, NfTablesMessage, SetAttribute, SetDescription, SetFlags, SetMessage,
 };
 
-use super::set::{INET_SERVICE, concatenation};
+use super::{
+    chains::{Base, Chain},
+    rule::Rule,
+    set::{INET_SERVICE, concatenation},
+};
 
 /// As long as connection tracking keeps a UDP flow that has replies (`nf_conntrack_udp_timeout_stream`).
 const TIMEOUT: Duration = Duration::from_mins(2);
 const MAX_FLOWS: u32 = 65_535;
 /// Each of the two ports fills a 32-bit register.
 const KEY_BYTES: u32 = 8;
+
+/// The chain whose rules record requests. It sees a request as the server does, after NAT.
+pub(super) fn recording_chain(rules: Vec<Rule>) -> Chain {
+    let base = Base { kind: "filter", hook: InetHookNumber::LocalIn, priority: 200 };
+    Chain { name: "requests".into(), base: Some(base), rules }
+}
 
 /// A set of flows, each as the client's port and the server's port.
 #[derive(Debug)]

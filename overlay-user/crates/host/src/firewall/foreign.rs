@@ -152,6 +152,19 @@ impl Table {
         Ok(found)
     }
 
+    /// The tables that have such a chain, in both IP versions. A table of nftables is listed once, also if its family is `inet`.
+    pub(super) fn with_dnat_chain() -> io::Result<Vec<Self>> {
+        let chains = Self::dnat_chains(true)?.into_iter().chain(Self::dnat_chains(false)?);
+        let mut tables = Vec::<Self>::new();
+        for (table, _) in chains {
+            let is_same = |other: &Self| other.family == table.family && other.name == table.name;
+            if table.family.is_none() || !tables.iter().any(is_same) {
+                tables.push(table);
+            }
+        }
+        Ok(tables)
+    }
+
     fn base_chains(is_v4: bool, is_wanted: fn(&Attributes) -> bool) -> io::Result<Vec<(Self, String)>> {
         let mut found = Vec::new();
         for family in [family(is_v4), NetfilterProtoFamily::Inet] {

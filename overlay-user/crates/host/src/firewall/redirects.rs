@@ -16,7 +16,7 @@ use overlay_model::cluster::Protocol;
 use super::{
     batch::{self, Contents},
     chains::{Base, Chain, FIRST_NAT_PRIORITY},
-    flow_set::FlowSet,
+    flow_set::{FlowSet, recording_chain},
     foreign::{Table, Target},
     rule::{End, Rule},
 };
@@ -28,13 +28,12 @@ pub const REDIRECT_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 255, 254
 /// The comment of the rule in `guard`.
 pub(super) const NOT_REDIRECTED: &str = "only for redirected connections";
 const TABLE: &str = "overlay-redirects";
-/// The chains see a packet as the server does: a request after NAT, and a reply before connection tracking.
-const REQUESTS: Base = Base { kind: "filter", hook: InetHookNumber::LocalIn, priority: 200 };
+/// The chain sees a reply as the server sends it, before connection tracking.
 const REPLIES: Base = Base { kind: "filter", hook: InetHookNumber::LocalOut, priority: -300 };
 
 /// Whether a table with a NAT chain at the hook `prerouting` has a REDIRECT rule in any chain.
 pub fn has_redirect_rule() -> io::Result<bool> {
-    for (table, _) in Table::dnat_chains(true)?.into_iter().chain(Table::dnat_chains(false)?) {
+    for table in Table::with_dnat_chain()? {
         if table.targets()?.contains(&Target::Redirect) {
             return Ok(true);
         }
@@ -71,7 +70,7 @@ pub fn install_redirected_replies(targets: &[(String, IpAddr)]) -> io::Result<()
         replies.push(reply.add_flow(flows, End::Destination).set_saddr(*ip));
     }
     let chains = vec![
-        Chain { name: "requests".into(), base: Some(REQUESTS), rules: requests },
+        recording_chain(requests),
         Chain { name: "replies".into(), base: Some(REPLIES), rules: replies },
     ];
     Contents::new(TABLE, chains).with_flow_sets(&sets).install()

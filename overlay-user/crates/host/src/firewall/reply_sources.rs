@@ -12,14 +12,14 @@ use overlay_model::cluster::Protocol;
 use super::{
     batch::{self, Contents},
     chains::{Base, Chain},
-    flow_set::FlowSet,
+    flow_set::{FlowSet, recording_chain},
     rule::{End, Rule},
 };
 use crate::netlink::{socket::adopt, veth::ReplyRoute};
 
 const TABLE: &str = "overlay-replies";
-/// The chains see a packet as the server does: a request after NAT, and a reply before connection tracking.
-const REQUESTS: Base = Base { kind: "filter", hook: InetHookNumber::LocalIn, priority: 200 };
+/// The chains see a reply as the server sends it, before connection tracking.
+///
 /// A chain of the type `route` routes a packet again only if the chain has changed the source. A reply with the right source may
 /// have a route through a VPN container, so an earlier chain overwrites the source.
 const BEFORE_REPLIES: Base = Base { kind: "filter", hook: InetHookNumber::LocalOut, priority: -301 };
@@ -46,7 +46,7 @@ pub fn install_reply_sources(socket: OwnedFd, routes: &[ReplyRoute]) -> io::Resu
         replies.push(reply("the reply's source").set_saddr(route.source()));
     }
     let chains = vec![
-        Chain { name: "requests".into(), base: Some(REQUESTS), rules: requests },
+        recording_chain(requests),
         Chain { name: "before-replies".into(), base: Some(BEFORE_REPLIES), rules: overwrites },
         Chain { name: "replies".into(), base: Some(REPLIES), rules: replies },
     ];

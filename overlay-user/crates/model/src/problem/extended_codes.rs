@@ -29,8 +29,8 @@ problem_codes! {
         "a dual-stack Docker network uses Docker's gateway bridge, which has no IPv6; a server that trusts private addresses then trusts every IPv6 client",
         "create the network again with `driver_opts: { publish: \"true\" }`, which gives it IPv6 egress and keeps the clients' addresses";
     BroadcastNotForwarded, "broadcast_not_forwarded", Note,
-        "in the last 5 minutes, the host has not relayed a broadcast for a published UDP port: a policy protects the container, a version before 0.5.0 has created its network, or the host already relays for 4096 senders",
-        "if the container needs the broadcasts, create an older network again; under a policy, attach the container to a macvlan network too";
+        "in the last 5 minutes, the host has not relayed a broadcast for a published UDP port: a policy protects the container, a version before 0.5.0 has created its network, or the host already relays for 4096 senders; or the host cannot relay for a port, because another program has bound it",
+        "if the container needs the broadcasts, create an older network again, or publish a free port; under a policy, attach the container to a macvlan network too";
     RedirectDrops, "redirect_drops", Degraded,
         "this host has a REDIRECT rule, and the agent cannot prepare the host's interface in a network for the redirected connections",
         "correct the fault that the message names; or replace REDIRECT with DNAT to an address of this host";

@@ -15,7 +15,7 @@ use overlay_probe::SOURCE_PORTS;
 use rustix::io::Errno;
 
 use crate::agent::{
-    broadcasts::{Broadcasts, Target},
+    broadcasts::{Broadcasts, Target, Unrelayed},
     edge::Reserve,
 };
 
@@ -104,6 +104,14 @@ impl Owner {
     fn unbound(port: &NodeFrontend) -> Self {
         Self { to: port.to.clone(), socket: None, proxy: None, servers: BTreeSet::new() }
     }
+
+    fn open_proxy(&mut self, target: Target, broadcasts: &Broadcasts) -> Result<(), String> {
+        let socket = self.socket.as_ref().ok_or("another program has bound the port")?;
+        let capacity = broadcasts.capacity_for(target);
+        let proxy = socket.try_clone().and_then(|socket| Proxy::for_broadcasts(socket, target.to, capacity));
+        self.proxy = Some((target, proxy.map_err(|error| error.to_string())?));
+        Ok(())
+    }
 }
 
 /// The owner of each forwarded slot.
@@ -141,22 +149,26 @@ impl PortTable {
         self.owners.retain(|slot, owner| desired.get(slot).is_some_and(|to| **to == owner.to));
     }
 
-    pub(super) fn relay_broadcasts(&mut self, targets: &BTreeMap<u16, Target>, broadcasts: &Broadcasts) {
+    /// Returns the first port that needs a proxy and has none.
+    pub(super) fn relay_broadcasts(
+        &mut self,
+        targets: &BTreeMap<u16, Target>,
+        broadcasts: &Broadcasts,
+    ) -> Option<Unrelayed> {
         let is_listener = |slot: &Slot| slot.protocol == Protocol::Udp && slot.ip.is_unspecified();
+        let mut unrelayed = None;
         for (slot, owner) in self.owners.iter_mut().filter(|(slot, _)| is_listener(slot)) {
             let desired = targets.get(&slot.port).filter(|_| matches!(owner.to, Destination::Endpoint(_)));
             owner.proxy.take_if(|(target, _)| desired != Some(target));
-            let (None, Some(socket), Some(&target)) = (&owner.proxy, &owner.socket, desired) else {
-                continue;
-            };
-            let capacity = broadcasts.capacity_for(target);
-            match socket.try_clone().and_then(|socket| Proxy::for_broadcasts(socket, target.to, capacity)) {
-                Ok(proxy) => owner.proxy = Some((target, proxy)),
-                Err(error) => {
-                    tracing::warn!(port = slot.port, %error, "cannot relay the broadcasts for a port");
-                }
+            let (None, Some(&target)) = (&owner.proxy, desired) else { continue };
+            // IPv6 has no broadcasts, and the host may lack it.
+            if let Err(why) = owner.open_proxy(target, broadcasts)
+                && slot.ip.is_ipv4()
+            {
+                unrelayed.get_or_insert(Unrelayed { port: slot.port, why });
             }
         }
+        unrelayed
     }
 
     /// Makes the next conflict read the host's sockets again.
