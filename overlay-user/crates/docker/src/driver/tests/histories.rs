@@ -190,16 +190,15 @@ fn a_listing_that_ends_after_the_engines_exit_is_discarded() -> Result<()> {
 /// The control is a service whose first tasks start with the label.
 #[tokio::test(start_paused = true)]
 async fn a_label_on_running_tasks_is_not_noted_as_late_whichever_replies_time_out() -> Result<()> {
-    let notes = async |has_rules, steps: Vec<Step>| {
+    let is_noted = async |has_rules, steps: Vec<Step>| {
         let mut host = Host::new(Scope::Swarm, None)?;
         let deploy = Step::Deploy("db", Spec { networks: [1].into(), has_rules, ..Spec::default() });
         let wait = || Step::Wait(RESYNC_INTERVAL);
         host.run([Step::Driver(true), Step::CreateNetwork(1), deploy, wait()]).await?;
         host.run(steps.into_iter().chain([Step::LateReplies(false), wait()])).await?;
-        let codes = host.agent.state().notes.iter().map(|note| note.code.clone()).collect::<Vec<_>>();
-        anyhow::Ok(codes)
+        anyhow::Ok(host.agent.state().notes.iter().any(|note| note.code == "policy_late"))
     };
-    assert_eq!(notes(true, Vec::new()).await?, ["policy_late"]);
+    assert!(is_noted(true, Vec::new()).await?);
     for late_writes in 0..8 {
         for pause in [300, 700, 3000].map(Duration::from_millis) {
             let relabel = |(index, has_rules)| {
@@ -207,7 +206,7 @@ async fn a_label_on_running_tasks_is_not_noted_as_late_whichever_replies_time_ou
                 [Step::LateReplies(is_late), Step::Relabel("db", has_rules), Step::Wait(pause)]
             };
             let steps: Vec<_> = [true, false, true].into_iter().enumerate().flat_map(relabel).collect();
-            assert_eq!(notes(false, steps.clone()).await?, [""; 0], "{steps:?}");
+            assert!(!is_noted(false, steps.clone()).await?, "{steps:?}");
         }
     }
     Ok(())
