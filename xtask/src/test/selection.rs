@@ -29,9 +29,15 @@ const SLOW_PROG: [&str; 2] =
 /// The docker modules that CI runs.
 const CI_DOCKER: [&str; 5] =
     ["differential::", "plain::", "protection::", "publish::the_ports", "reachability::"];
-/// The slowest tests in those modules. The bridge differential also checks the host's connections in each network, and the driver's
-/// unit tests check what becomes of each option.
-const SLOW_DOCKER: [&str; 2] = ["plain::requests::", "plain::several_networks::"];
+/// The slowest tests in those modules. The bridge differential also checks published ports and the host's connections in each network,
+/// and unit tests check what becomes of each option and of a project's ports on other hosts.
+const SLOW_DOCKER: [&str; 5] = [
+    "plain::bridged_ports::",
+    "plain::placement::",
+    "plain::remote_ports::",
+    "plain::requests::",
+    "plain::several_networks::",
+];
 /// The lab's switches, each with its value. The tests of `SWITCHED_NETNS` run once more with each.
 const SWITCHES: [(&str, &str); 2] = [("OVERLAY_TEST_UNDERLAY_MODE", "xdp"), ("OVERLAY_TEST_ROUTING", "auto")];
 /// A sample of isolation, anti-spoofing and published ports.
