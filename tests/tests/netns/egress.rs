@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_lab::{Lab, Netns, Receive as _, add_address, run, wait_for};
+use overlay_lab::{Lab, Netns, Receive as _, add_address, output_within, run, wait_for};
 use overlay_tests::{
     LabBuilder,
     frames::VXLAN,
@@ -168,6 +168,21 @@ fn egress_fails_closed_without_the_firewall_rules() {
     host.pause_agent(false).expect("resumed");
     assert!(before.since(host).count("spoofed_ip", BLUE) >= 2, "the programs drop the inbound packets");
     wait_for("the rules again", CONVERGE_TIMEOUT, has_egress);
+}
+
+#[test]
+fn uninstall_removes_the_tables_of_egress() {
+    let (mut lab, _outside) = lab("egressgone");
+    let host = &mut lab.hosts[0];
+    host.stop_agent().expect("stopped");
+    // An agent installs this table on a host that has a REDIRECT rule.
+    let table = "table inet overlay-redirects { chain replies { counter; }; }";
+    host.netns.run(&["nft", table]).expect("added");
+    for time in ["first", "second"] {
+        let output = output_within(host.overlay().arg("uninstall"), Duration::from_secs(10)).expect("ran");
+        assert!(output.status.success(), "{time}: {}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(host.netns.run(&["nft", "list tables"]).expect("listed"), "", "{time}");
+    }
 }
 
 #[test]

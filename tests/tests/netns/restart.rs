@@ -90,16 +90,12 @@ fn uninstall_leaves_nothing_and_may_be_repeated() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("stop it first"));
     assert_connected(container(&lab, "a"), container(&lab, "b"));
     lab.hosts[0].stop_agent().expect("stopped");
-    // An agent installs this table on a host that has a REDIRECT rule.
-    let table = "table inet overlay-redirects { chain replies { counter; }; }";
-    lab.hosts[0].netns.run(&["nft", table]).expect("added");
     for time in ["first", "second"] {
         let output = uninstall(&lab.hosts[0]);
         assert!(output.status.success(), "{time}: {}", String::from_utf8_lossy(&output.stderr));
         let host = &lab.hosts[0];
         assert!(!host.pin_dir.exists(), "{time}: pins");
         assert!(!host.state_dir().exists() && !host.dir.join("run").exists(), "{time}: files");
-        assert_eq!(host.netns.run(&["nft", "list tables"]).expect("listed"), "", "{time}");
         let devices: Vec<String> = links(&host.netns).into_keys().collect();
         assert_eq!(devices, ["eth0", "lo"], "{time}");
         assert!(!links(&container(&lab, "a").netns).contains_key("eth0"), "{time}: the container's end");
